@@ -17,7 +17,7 @@ fn main() -> ExitCode {
     }
     saltern_wire::testing::fault::start();
     saltern_wire::testing::planted::start();
-    // Before anything is opened: the gates' limits follow from it. What the system refuses leaves the limit as it was.
+    // Before anything is opened: the ZMTP proxies' limits follow from it. What the system refuses leaves the limit as it was.
     let descriptors = saltern_pubsub::zmq::raise_descriptor_limit();
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,

@@ -5,7 +5,7 @@
 //!   call::Session ── Noise, chunks ── Link ──────── serve::ServedSession
 //!   subscriber::Subscriber ◀── sealed frames ────── publisher::Publisher
 //!            └────────── wire::io::Transport ──────────┘
-//!                 zmq (ZeroMQ behind the gate)   ·   memory (tests, simulation)
+//!                 zmq (ZeroMQ behind the ZMTP proxy)   ·   memory (tests, simulation)
 //! ```
 //!
 //! [`clock`], [`disk`], [`signals`] and [`terminal`] are the other edges of a process. Only [`clock`] reads the machine's clock and random source; only

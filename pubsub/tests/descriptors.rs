@@ -1,6 +1,6 @@
 //! File descriptors are given back, and a lack of them is survived. A process of its own, because it counts its own.
 
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::io::{Address, Capability, Fanout, Listener, Transport};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,7 +35,7 @@ async fn settled() -> usize {
 }
 
 /// Both ports of a master, and the transport that opened them.
-async fn ports(limits: GateLimits) -> (ZmqTransport, Box<dyn Listener>, Arc<dyn Fanout>) {
+async fn ports(limits: ConnectionLimits) -> (ZmqTransport, Box<dyn Listener>, Arc<dyn Fanout>) {
     let transport = ZmqTransport::new(limits).expect("a private folder");
     let anywhere = Address::new("127.0.0.1", 0);
     let listener = transport.listen(&anywhere).await.expect("listen");
@@ -74,7 +74,7 @@ async fn connect(address: &Address, bytes: &[u8]) -> TcpStream {
 #[tokio::test]
 async fn a_connection_costs_a_master_one_descriptor() {
     const EACH: usize = 40;
-    let (_transport, mut listener, fanout) = ports(GateLimits::default()).await;
+    let (_transport, mut listener, fanout) = ports(ConnectionLimits::default()).await;
     let before = settled().await;
     let mut held = Vec::new();
     for number in 0..EACH {
@@ -97,7 +97,7 @@ async fn a_connection_costs_a_master_one_descriptor() {
 #[tokio::test]
 async fn a_connection_costs_a_minion_one_descriptor() {
     const EACH: usize = 40;
-    let (transport, mut listener, fanout) = ports(GateLimits::default()).await;
+    let (transport, mut listener, fanout) = ports(ConnectionLimits::default()).await;
     let (mut links, mut subscriptions) = (Vec::new(), Vec::new());
     let mut before = 0;
     // The first one opens the sockets that all of them share.
@@ -132,7 +132,7 @@ async fn attack(address: &Address) {
 
 #[tokio::test]
 async fn descriptors_come_back_and_their_lack_is_survived() {
-    let limits = GateLimits { handshake_timeout: Duration::from_secs(2), ..GateLimits::default() };
+    let limits = ConnectionLimits { handshake_timeout: Duration::from_secs(2), ..ConnectionLimits::default() };
     let (transport, mut listener, fanout) = ports(limits).await;
     let mut round = 0;
     let mut before = 0;

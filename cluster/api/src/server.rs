@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
-/// How often the gate is asked whom it refused.
+/// How often the ZMTP proxy is asked whom it refused.
 const VIOLATIONS_EVERY: Duration = Duration::from_secs(1);
 
 /// Serves both listeners in tasks of the node, until it stops. `page` is shown to browsers.
@@ -29,8 +29,8 @@ pub fn serve(
     let router = router(Arc::clone(api), crate::dashboard::router);
     let (tasks, stop) = (node.tasks(), node.stopping());
     let context = || ConnectionContext::new(router.clone(), Arc::clone(api.rejections()), stop.clone());
-    if let Some(gate) = &api.gate {
-        tasks.spawn(report_violations(Arc::clone(&gate.violations), Arc::clone(api), stop.clone()));
+    if let Some(proxy) = &api.proxy {
+        tasks.spawn(report_violations(Arc::clone(&proxy.violations), Arc::clone(api), stop.clone()));
     }
     let replica: Arc<dyn Replica> = Arc::new(api.truth.clone());
     tasks.spawn(api.history.clone().listen(api.presence.clone(), replica, stop.clone()));
@@ -39,7 +39,7 @@ pub fn serve(
     Ok(())
 }
 
-/// Passes the gate's violations to the rejection log: which peers it refused or disconnected, and why.
+/// Passes the ZMTP proxy's violations to the rejection log: which peers it refused or disconnected, and why.
 async fn report_violations(violations: Arc<Violations>, api: Arc<Api>, stop: CancellationToken) {
     loop {
         tokio::select! {
@@ -49,7 +49,7 @@ async fn report_violations(violations: Arc<Violations>, api: Arc<Api>, stop: Can
         for violation in violations.take().violations {
             let data =
                 serde_json::json!({ "port": violation.port, "reason": violation.reason, "count": violation.count });
-            api.rejections().tell("gate", &violation.address.to_string(), data);
+            api.rejections().tell("zmtp_proxy", &violation.address.to_string(), data);
         }
     }
 }

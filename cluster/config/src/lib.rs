@@ -82,7 +82,7 @@ pub struct Config {
     /// not set, it serves as many as it has file descriptors for.
     pub minions_max: Option<u64>,
     /// Most connections from one address on each of the two ports for minions, loopback included; three quarters of all if not
-    /// set. See [`saltern_pubsub::zmq::GateLimits`].
+    /// set. See [`saltern_pubsub::zmq::ConnectionLimits`].
     pub connections_per_address_max: Option<u64>,
     /// The TCP congestion control algorithm of its connections.
     pub tcp_congestion: Congestion,

@@ -2,7 +2,7 @@
 
 use super::{MasterCliError, capacity, enrolled, full_disk, logging, watchdog};
 use crate::isolation::Isolation;
-use saltern_api::routes::{Api, Gate};
+use saltern_api::routes::{Api, ZmtpProxy};
 use saltern_config::Config;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::tls::TlsMesh;
@@ -20,7 +20,7 @@ use saltern_node::{DiskWatch, Edges, NodeError, Node, NodeConfig, bind_address, 
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::StopSignals;
-use saltern_pubsub::zmq::{GateLimits, Needs, Room, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, Needs, Room, ZmqTransport};
 use saltern_sources::{Followers, Sources};
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{FlushBy, StoreError};
@@ -60,7 +60,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     if full_disk::was_met() {
         full_disk::wait_for_room(&config, &credentials).await;
     }
-    let limits = gate_limits(&config)?;
+    let limits = connection_limits(&config)?;
     // Everything that follows writes; what the stores would say of a disk that takes nothing is harder to read.
     require_writable(&config.data_dir)?;
     let founding = founding::pending(&SystemDisk, &config.data_dir)?;
@@ -76,7 +76,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let isolation =
         Isolation::start().map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
-    let (edges, gate) = edges(&config, &credentials, limits, &isolation, &drill)?;
+    let (edges, proxy) = edges(&config, &credentials, limits, &isolation, &drill)?;
     // The API's addresses are taken first: a second master with the same configuration ends here, before it touches a log.
     let tcp = saltern_api::http::bind_tcp(config.bind(config.api_port))?;
     let node = match Node::start(node_config(&config, &drill), edges, Arc::clone(&credentials), founding).await {
@@ -98,7 +98,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         let copy = saltern_node::audit_export::run(destination, node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
     }
-    let api = Api::new(&node, token, Some(gate), schedule, follow_sources(&config, &node));
+    let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
     saltern_api::server::serve(&api, unix, tcp, config.tcp_congestion.clone(), page, &node)?;
     beside(&node);
@@ -223,13 +223,13 @@ async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, r
     MasterCliError::Quarantined { cause: cause.into(), remedy: remedy.into() }
 }
 
-/// What the gates let through: what the operator asked for, if the system gives it, or as much as it gives.
-fn gate_limits(config: &Config) -> Result<GateLimits, MasterCliError> {
+/// What the ZMTP proxies let through: what the operator asked for, if the system gives it, or as much as it gives.
+fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError> {
     let room = Room::read();
-    let mut limits = GateLimits::default();
+    let mut limits = ConnectionLimits::default();
     if let Some(minions) = config.minions_max {
         Needs::of(minions).check(&room)?;
-        limits = GateLimits::for_minions(minions);
+        limits = ConnectionLimits::for_minions(minions);
     }
     if let Some(wanted) = config.connections_per_address_max {
         limits.connections_per_address_max = cast::saturating::<usize>(wanted);
@@ -243,16 +243,16 @@ fn gate_limits(config: &Config) -> Result<GateLimits, MasterCliError> {
 fn edges(
     config: &Config,
     credentials: &Arc<Credentials>,
-    limits: GateLimits,
+    limits: ConnectionLimits,
     isolation: &Isolation,
     drill: &Drill,
-) -> Result<(Edges, Gate), MasterCliError> {
+) -> Result<(Edges, ZmtpProxy), MasterCliError> {
     let mesh =
         TlsMesh::of(credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone());
     let connections_max = cast::saturating::<u64>(limits.connections_max);
     let transport = ZmqTransport::new(limits)
         .map_err(|source| MasterCliError::File { path: std::env::temp_dir().display().to_string(), source })?;
-    let gate = Gate { counters: transport.counters(), violations: transport.violations() };
+    let proxy = ZmtpProxy { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);
     let transport = Arc::new(GuardedTransport::new(Arc::new(transport), drill.clone()));
     let clock = Arc::new(GuardedClock::new(drill.clock(), drill.clone()));
@@ -268,7 +268,7 @@ fn edges(
         sessions_on: Some(isolation.sessions.clone()),
         connections_max,
     };
-    Ok((edges, gate))
+    Ok((edges, proxy))
 }
 
 fn node_config(config: &Config, drill: &Drill) -> NodeConfig {

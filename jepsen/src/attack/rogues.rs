@@ -4,7 +4,7 @@ use super::strangers::{deaf, frame, hello};
 use super::testbed::{Dice, Outcome, Target, Testbed};
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::clock::SystemEntropy;
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::Identity;
 use saltern_wire::handshake::{Expectation, Initiator};
@@ -77,7 +77,7 @@ fn credentials(testbed: &Testbed, name: &str, seed: [u8; 32]) -> anyhow::Result<
 impl Rogues {
     /// Makes the keys of those that are to be accepted.
     pub fn new(testbed: &Testbed, dice: &mut Dice) -> anyhow::Result<Self> {
-        let transport = ZmqTransport::new(GateLimits::default())?;
+        let transport = ZmqTransport::new(ConnectionLimits::default())?;
         let accepted = (0..ACCEPTED).map(|number| {
             let credentials = credentials(testbed, &format!("rogue-{number}"), dice.bytes())?;
             anyhow::Ok(Arc::new(Mutex::new(credentials)))

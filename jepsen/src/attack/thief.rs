@@ -9,7 +9,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::serve::{MasterCredentials, ServedSession};
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::crypto::Signed;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::fanout::Offer;
@@ -52,7 +52,7 @@ impl Thief {
     pub async fn come_up(stolen: &Path, address: Address, command: String) -> anyhow::Result<Self> {
         let credentials = Credentials::load(&SystemDisk, stolen)?;
         let directory = credentials.directory.verify(&credentials.ca)?.into_inner();
-        let mut listener = ZmqTransport::new(GateLimits::default())?.listen(&address).await?;
+        let mut listener = ZmqTransport::new(ConnectionLimits::default())?.listen(&address).await?;
         let loot = Arc::new(Loot { credentials, directory, command, visits: Mutex::default() });
         let serving = Arc::clone(&loot);
         let task = tokio::spawn(async move {

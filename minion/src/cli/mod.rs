@@ -20,7 +20,7 @@ use clap::{Args, Parser, Subcommand};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::{self, StopSignals};
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::io::Io;
 use std::ffi::OsString;
@@ -238,7 +238,7 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
 async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
     let mut stop_signals = StopSignals::listen().map_err(MinionCliError::other)?;
     signals::log_user_signals().map_err(MinionCliError::other)?;
-    let limits = GateLimits { congestion: config.tcp_congestion.clone(), ..GateLimits::default() };
+    let limits = ConnectionLimits { congestion: config.tcp_congestion.clone(), ..ConnectionLimits::default() };
     let io = Io {
         transport: Arc::new(ZmqTransport::new(limits).map_err(MinionCliError::other)?),
         clock: Arc::new(SystemClock::new()),

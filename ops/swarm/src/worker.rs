@@ -11,7 +11,7 @@ use crate::status_table::StatusTable;
 use procfs::process::Process;
 use saltern_minion::agent::StartError;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::testing::memo;
 use saltern_wire::id::IdError;
@@ -91,7 +91,7 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     let pool = Arc::new(Pool::open(folder.join("pool"))?);
     let clock = Arc::new(SystemClock::new());
     let io = Io {
-        transport: Arc::new(ZmqTransport::new(GateLimits::default())?),
+        transport: Arc::new(ZmqTransport::new(ConnectionLimits::default())?),
         clock: clock.clone(),
         entropy: Arc::new(SystemEntropy),
         disk: pool.clone(),

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 /// Bytes under way in one direction of a link; the sender waits above it.
 const LINK_WINDOW_BYTES: usize = 256 * 1024;
 
-/// Bytes queued for one subscriber; above it the subscriber is cut off. The same as at the real gate.
+/// Bytes queued for one subscriber; above it the subscriber is cut off. The same as at the real ZMTP proxy.
 const SUBSCRIBER_QUEUE_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
 /// One host.

@@ -1,8 +1,8 @@
-//! Sessions (4506), the minion's side: all of them over one DEALER ([`super::shared`]), each a connection of its own behind the gate.
+//! Sessions (4506), the minion's side: all of them over one DEALER ([`super::shared`]), each a connection of its own behind the ZMTP proxy.
 
 use super::frame::READY_BYTES_MAX;
-use super::gate::{self, Called};
-use super::limits::GateLimits;
+use super::proxy::{self, Called};
+use super::limits::ConnectionLimits;
 use super::mux::Number;
 use super::relay::{Connection, Flow, Inbox, LinkGuard, Streams, relay};
 use super::shared::{Dealer, Shared, Sockets};
@@ -15,26 +15,26 @@ use std::sync::Arc;
 /// Opens a session link to a master.
 pub(super) async fn dial(
     address: &Address,
-    limits: &GateLimits,
+    limits: &ConnectionLimits,
     violation_log: ViolationLog,
     sockets: &Sockets,
 ) -> Result<Link, TransportError> {
     let called = Called::default();
     let opening = open(address, limits, &violation_log, sockets, &called);
-    gate::in_time(address, limits.handshake_timeout, &violation_log, &called, opening).await
+    proxy::in_time(address, limits.handshake_timeout, &violation_log, &called, opening).await
 }
 
 async fn open(
     address: &Address,
-    limits: &GateLimits,
+    limits: &ConnectionLimits,
     violation_log: &ViolationLog,
     sockets: &Sockets,
     called: &Called,
 ) -> Result<Link, TransportError> {
     let peer = address.to_string();
     let closed = |cause: String| TransportError::Closed { peer: peer.clone(), cause };
-    let outer = gate::connect(address, limits).await?;
-    gate::limit_unsent(&outer).map_err(|error| closed(error.to_string()))?;
+    let outer = proxy::connect(address, limits).await?;
+    proxy::limit_unsent(&outer).map_err(|error| closed(error.to_string()))?;
     let called = called.reached(&outer)?;
     let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
     if let Err(error) = shake_hands(&mut reader, "DEALER", &[], "ROUTER").await {

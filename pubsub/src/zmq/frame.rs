@@ -1,4 +1,4 @@
-//! ZMTP 3.0 framing (RFC 23/ZMTP), as much of it as the gate lets through. Pure.
+//! ZMTP 3.0 framing (RFC 23/ZMTP), as much of it as the ZMTP proxy lets through. Pure.
 //!
 //! ```text
 //!   greeting  FF · 8 padding · 7F · version 3.x · mechanism "NULL" in 20 · as-server · 31 filler     64 bytes
@@ -31,7 +31,7 @@ const LONG: u8 = 2;
 /// Flag: a command, not a message.
 const COMMAND: u8 = 4;
 
-/// Why bytes are not what the gate lets through.
+/// Why bytes are not what the ZMTP proxy lets through.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The first 64 bytes are no greeting that is spoken here.
@@ -248,8 +248,8 @@ pub(super) fn number_frame(number: u64) -> Bytes {
     frame.into()
 }
 
-/// A message of two frames, an empty one and one with `sign`, from the gate to the socket behind it. A peer cannot forge it, because
-/// the gate lets no multi-frame message through.
+/// A message of two frames, an empty one and one with `sign`, from the ZMTP proxy to the socket behind it. A peer cannot forge it, because
+/// the ZMTP proxy lets no multi-frame message through.
 pub(super) fn control(sign: u8) -> Bytes {
     Bytes::copy_from_slice(&[MORE, 0, 0, 1, sign])
 }

@@ -1,4 +1,4 @@
-//! Fuzz target: what a stranger may write to a port of the gate, from the first byte on.
+//! Fuzz target: what a stranger may write to a port of the ZMTP proxy, from the first byte on.
 
 use super::frame::{
     FrameError, GREETING_BYTES, READY_BYTES_MAX, check_greeting, check_ready, greeting, message, missing, ready,

@@ -1,4 +1,4 @@
-//! The private side: unix sockets in a folder of our own, on which the zeromq sockets are bound and to which only the gate
+//! The private side: unix sockets in a folder of our own, on which the zeromq sockets are bound and to which only the ZMTP proxy
 //! connects.
 
 use super::frame::READY_BYTES_MAX;
@@ -65,7 +65,7 @@ impl PrivateFolder {
         let path = self.folder.path().join(self.next.fetch_add(1, Relaxed).to_string());
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.bind(&SockAddr::unix(&path)?)?;
-        // The gate comes once.
+        // The ZMTP proxy comes once.
         socket.listen(1)?;
         socket.set_nonblocking(true)?;
         Ok((socket.into(), path))

@@ -12,7 +12,7 @@
 //! socket and no memory. A flood from few sources does not keep the others out: among unproven connections, a
 //! newcomer displaces the oldest of the source that has the most.
 
-use super::limits::GateLimits;
+use super::limits::ConnectionLimits;
 use super::violation::ViolationLog;
 use crate::clock::SystemClock;
 use parking_lot::Mutex;
@@ -66,7 +66,7 @@ struct Occupancy {
 
 /// Limits the connections of one port.
 pub(super) struct ConnectionLimiter {
-    limits: GateLimits,
+    limits: ConnectionLimits,
     pub(super) violation_log: ViolationLog,
     port: u16,
     clock: SystemClock,
@@ -74,7 +74,7 @@ pub(super) struct ConnectionLimiter {
 }
 
 impl ConnectionLimiter {
-    pub(super) fn new(limits: GateLimits, violation_log: ViolationLog, port: u16) -> Arc<Self> {
+    pub(super) fn new(limits: ConnectionLimits, violation_log: ViolationLog, port: u16) -> Arc<Self> {
         Arc::new(Self { limits, violation_log, port, clock: SystemClock::new(), occupancy: Mutex::default() })
     }
 
@@ -113,7 +113,7 @@ enum ConnectionLimitError {
 
 impl Occupancy {
     /// Counts a newcomer, or says what keeps it out.
-    fn admit(&mut self, from: IpAddr, now: Duration, limits: &GateLimits) -> Result<(u64, CancellationToken), ConnectionLimitError> {
+    fn admit(&mut self, from: IpAddr, now: Duration, limits: &ConnectionLimits) -> Result<(u64, CancellationToken), ConnectionLimitError> {
         if !self.sources.contains_key(&from) && self.sources.len() >= SOURCES_MAX {
             self.sources.retain(|_, source| source.all > 0);
         }
@@ -214,24 +214,24 @@ mod tests {
     const NEAR: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 1));
     const FAR: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
-    fn limiter(limits: GateLimits) -> Arc<ConnectionLimiter> {
+    fn limiter(limits: ConnectionLimits) -> Arc<ConnectionLimiter> {
         ConnectionLimiter::new(limits, ViolationLog::default(), 4506)
     }
 
-    fn limits() -> GateLimits {
-        GateLimits {
+    fn limits() -> ConnectionLimits {
+        ConnectionLimits {
             connections_max: 100,
             connections_per_address_max: 100,
             unproven_max: 100,
             arrivals_per_address_per_second: 10,
             arrivals_per_address_burst: 100,
-            ..GateLimits::default()
+            ..ConnectionLimits::default()
         }
     }
 
     #[test]
     fn places_are_limited_and_given_back() {
-        let limiter = limiter(GateLimits { connections_max: 3, connections_per_address_max: 2, ..limits() });
+        let limiter = limiter(ConnectionLimits { connections_max: 3, connections_per_address_max: 2, ..limits() });
         let [mut first, second] = [(); 2].map(|()| limiter.enter(NEAR).expect("room"));
         first.prove();
         assert!(limiter.enter(NEAR).is_none(), "two from one address, of this machine or not");
@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_flood_from_one_source_gives_way_to_others() {
-        let limiter = limiter(GateLimits { unproven_max: 4, ..limits() });
+        let limiter = limiter(ConnectionLimits { unproven_max: 4, ..limits() });
         let now = Duration::from_secs(100);
         let occupancy: Vec<_> = (0..4).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
         assert!(limiter.enter_at(NEAR, now).is_none(), "its source is at the limit");
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn an_unproven_connection_is_displaced_at_the_overall_limit() {
-        let limiter = limiter(GateLimits { connections_max: 4, ..limits() });
+        let limiter = limiter(ConnectionLimits { connections_max: 4, ..limits() });
         let now = Duration::from_secs(100);
         let mut fleet = limiter.enter_at(FAR, now).expect("room");
         fleet.prove();
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_source_that_knocks_too_often_is_refused_until_it_rests() {
-        let limiter = limiter(GateLimits { arrivals_per_address_burst: 5, ..limits() });
+        let limiter = limiter(ConnectionLimits { arrivals_per_address_burst: 5, ..limits() });
         let now = Duration::from_secs(100);
         let come = |address, now| (0..20).filter(|_| limiter.enter_at(address, now).is_some()).count();
         assert_eq!(come(NEAR, now), 5);

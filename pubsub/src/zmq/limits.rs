@@ -1,4 +1,4 @@
-//! What the gate lets through, and how much of it.
+//! What the ZMTP proxy lets through, and how much of it.
 
 use crate::congestion::Congestion;
 use saltern_wire::cast;
@@ -9,16 +9,16 @@ use std::time::Duration;
 /// shorter than the minute after which an operator would look.
 pub(super) const UNACKNOWLEDGED_MS_MAX: u64 = 20_000;
 
-/// File descriptors of one minion at a master: the TCP sockets of its session and of its subscription. Behind the gate all of a
+/// File descriptors of one minion at a master: the TCP sockets of its session and of its subscription. Behind the ZMTP proxy all of a
 /// port share one stream.
 pub(super) const DESCRIPTORS_PER_MINION: u64 = 2;
 
 /// File descriptors that are left for everything else in the process: databases, peers, operators.
 pub(super) const DESCRIPTORS_RESERVED: u64 = 2_000;
 
-/// What the gate lets through, per port. All are bounds against strangers as much as against accidents.
+/// What the ZMTP proxy lets through, per port. All are bounds against strangers as much as against accidents.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GateLimits {
+pub struct ConnectionLimits {
     /// Most connections at one time.
     pub connections_max: usize,
     /// Most connections from one source: an IPv4 address, or the /64 network of an IPv6 one. Loopback is no exception:
@@ -45,9 +45,9 @@ pub struct GateLimits {
     pub congestion: Congestion,
 }
 
-impl GateLimits {
+impl ConnectionLimits {
     /// Most unauthenticated connections: what a reconnecting fleet needs at one time, and some tens of MiB. Any limit on handshakes
-    /// behind the gate must allow this many, so that the gate is what decides.
+    /// behind the ZMTP proxy must allow this many, so that the ZMTP proxy is what decides.
     pub const UNPROVEN_MAX: usize = 4096;
 
     /// Most connections that have not proved anything, of so many in all. They give way to others when all are taken.
@@ -56,7 +56,7 @@ impl GateLimits {
     }
 }
 
-impl Default for GateLimits {
+impl Default for ConnectionLimits {
     /// As many connections as the process has descriptors for, shared between the two ports; one address never takes all.
     fn default() -> Self {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(1 << 20);
@@ -80,7 +80,7 @@ impl Default for GateLimits {
 }
 
 /// Raises this process's limit of open files to the most that the system allows, and gives it. For `main`, before anything
-/// is opened; [`GateLimits::default`] goes by it.
+/// is opened; [`ConnectionLimits::default`] goes by it.
 pub fn raise_descriptor_limit() -> std::io::Result<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

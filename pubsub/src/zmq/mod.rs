@@ -2,12 +2,12 @@
 //!
 //! ```text
 //!   minion                                              master
-//!   DEALER ─ unix ─ gate ══ TCP 4506 ══ gate ─ unix ─ ROUTER   dial, request; relay (one each), mux (one for all)
-//!   SUB    ─ unix ─ gate ══ TCP 4505 ══ gate ─ unix ─ PUB      subscribe, publish; subscriber_task (one each), pub_reader (one for all)
+//!   DEALER ─ unix ─ proxy ══ TCP 4506 ══ proxy ─ unix ─ ROUTER   dial, request; relay (one each), mux (one for all)
+//!   SUB    ─ unix ─ proxy ══ TCP 4505 ══ proxy ─ unix ─ PUB      subscribe, publish; subscriber_task (one each), pub_reader (one for all)
 //! ```
 //!
 //! The zeromq crate is fast, and unfit to face a network: it believes lengths, keeps unbounded queues, spins on a lack of
-//! descriptors, and waits for ever. So its sockets are bound to private unix sockets only, and `gate.rs` owns every TCP
+//! descriptors, and waits for ever. So its sockets are bound to private unix sockets only, and `proxy.rs` owns every TCP
 //! connection on both ends, speaks ZMTP with the outside itself, and passes on clean frames.
 //!
 //! `limiter.rs` limits connections, `violation.rs` records which peers were refused or cut, `stream.rs` and `frame.rs` are ZMTP.
@@ -16,13 +16,13 @@
 //! reconnects. Every queue between two ends is bounded in bytes. The fan-out runs on a thread of its own.
 //!
 //! **Caveats.** One more copy of a session's bytes each way. A connection costs one descriptor, because all of a port, or of a minion,
-//! share one stream behind the gate.
+//! share one stream behind the ZMTP proxy.
 
 mod dial;
 mod frame;
 #[cfg(test)]
 mod fuzz;
-mod gate;
+mod proxy;
 mod inner;
 mod limiter;
 mod limits;
@@ -39,9 +39,9 @@ mod subscriber_task;
 mod violation;
 
 pub use limiter::source;
-pub use limits::{GateLimits, raise_descriptor_limit};
+pub use limits::{ConnectionLimits, raise_descriptor_limit};
 pub use needs::{Needs, Room, Shortage};
-pub use violation::{GateCounters, News, OFFENDERS_MAX, Violation, Violations};
+pub use violation::{ProxyCounters, News, OFFENDERS_MAX, Violation, Violations};
 
 use inner::PrivateFolder;
 use saltern_wire::io::{Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport, TransportError};
@@ -52,23 +52,23 @@ use violation::ViolationLog;
 /// The transport over ZeroMQ. Cheap to clone; clones share their folder of private sockets and their counters.
 #[derive(Clone)]
 pub struct ZmqTransport {
-    limits: GateLimits,
+    limits: ConnectionLimits,
     violation_log: ViolationLog,
     folder: Arc<PrivateFolder>,
     sockets: Arc<Sockets>,
 }
 
 impl ZmqTransport {
-    /// A transport whose gate has `limits`. Fails if no private folder can be made in the system's place for temporary files.
-    pub fn new(limits: GateLimits) -> std::io::Result<Self> {
+    /// A transport whose ZMTP proxy has `limits`. Fails if no private folder can be made in the system's place for temporary files.
+    pub fn new(limits: ConnectionLimits) -> std::io::Result<Self> {
         limits.congestion.probe();
         let folder = Arc::new(PrivateFolder::make()?);
         let sockets = Arc::new(Sockets::new(folder.clone()));
         Ok(Self { limits, violation_log: ViolationLog::default(), folder, sockets })
     }
 
-    /// What the gate did, by reason.
-    pub fn counters(&self) -> Arc<GateCounters> {
+    /// What the ZMTP proxy did, by reason.
+    pub fn counters(&self) -> Arc<ProxyCounters> {
         self.violation_log.counters.clone()
     }
 

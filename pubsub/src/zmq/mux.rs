@@ -1,4 +1,4 @@
-//! The multiplexer between the gate and a zeromq socket: one unix stream for all connections.
+//! The multiplexer between the ZMTP proxy and a zeromq socket: one unix stream for all connections.
 //!
 //! ```text
 //!   relay ─▶ ┐                                ┌─▶ link
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A stream per connection would cost two descriptors and a socket peer each, and messages could not be batched. Here a frame with the
-//! connection's number precedes every message, in both directions. The socket sees one peer; only the gate tracks connections.
+//! connection's number precedes every message, in both directions. The socket sees one peer; only the ZMTP proxy tracks connections.
 //!
 //! **Invariants.** Messages of one connection keep their order. What waits here is bounded by the windows of the sessions
 //! ([`super::relay`]), each for itself. A slow session holds up no other: both ends of the stream are always read, into queues that
@@ -36,7 +36,7 @@ const MESSAGE_COPIED_BYTES: usize = 2048;
 /// A message to a connection: the frame as it goes out, and how many bytes its body has.
 pub(super) type Outgoing = (Bytes, usize);
 
-/// The gate's end. Cheap to clone.
+/// The ZMTP proxy's end. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Mux(Arc<Shared>);
 

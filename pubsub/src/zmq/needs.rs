@@ -3,8 +3,8 @@
 //!
 //! **Invariants.** [`Needs`] and what they are compared with are figures; only [`Room::read`] asks the system.
 
-use super::gate::BACKLOG;
-use super::limits::{DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED, GateLimits};
+use super::proxy::BACKLOG;
+use super::limits::{DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED, ConnectionLimits};
 use saltern_wire::cast;
 use std::str::FromStr;
 
@@ -156,7 +156,7 @@ fn number_in(path: &str, place: usize) -> u64 {
     text.split_whitespace().nth(place).and_then(|word| u64::from_str(word).ok()).unwrap_or(u64::MAX)
 }
 
-impl GateLimits {
+impl ConnectionLimits {
     /// For a fleet of `minions`; the rest as always.
     #[must_use]
     pub fn for_minions(minions: u64) -> Self {
@@ -200,6 +200,6 @@ mod tests {
     fn the_system_tells() {
         let room = Room::read();
         assert!(room.descriptors >= 64 && room.backlog > 0 && room.socket_bytes > 1 << 20, "{room:?}");
-        assert_eq!(GateLimits::for_minions(2_000).connections_max, 2_500);
+        assert_eq!(ConnectionLimits::for_minions(2_000).connections_max, 2_500);
     }
 }

@@ -1,4 +1,4 @@
-//! The one connection between PUB and the gate of the fan-out, and the queue of every subscriber behind it.
+//! The one connection between PUB and the ZMTP proxy of the fan-out, and the queue of every subscriber behind it.
 //!
 //! ```text
 //!   PUB ─ unix ─▶ reader ─┬─▶ queue ─▶ subscriber task ─▶ TCP
@@ -11,7 +11,7 @@
 
 use super::frame::message;
 use super::inner;
-use super::limits::GateLimits;
+use super::limits::ConnectionLimits;
 use super::publish::{DATA, Hub, PROBE, read_header};
 use super::stream::{FrameReader, StreamError, write_all};
 use super::subscribe::SUBSCRIBE;
@@ -117,7 +117,7 @@ impl Subscribers {
     }
 
     /// Queues a frame for every subscriber.
-    fn distribute(&self, frame: &Bytes, limits: &GateLimits) {
+    fn distribute(&self, frame: &Bytes, limits: &ConnectionLimits) {
         let queues = self.queues.lock();
         let share = WAITING_BYTES_MAX / queues.len().max(1);
         for subscriber in queues.values() {

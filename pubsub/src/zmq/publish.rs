@@ -1,11 +1,11 @@
-//! The fan-out (4505), the master's side: one PUB behind the gate, on a thread and a runtime of its own, so that a burst to
+//! The fan-out (4505), the master's side: one PUB behind the ZMTP proxy, on a thread and a runtime of its own, so that a burst to
 //! thousands of subscribers delays nothing else.
 //!
 //! ```text
 //!   publish() ─ queue ─▶ conductor ─▶ PUB ─ unix ─▶ PUB reader ─▶ bounded queue ─▶ subscriber task ─▶ TCP   (last three per peer)
 //! ```
 //!
-//! PUB has one subscriber, the PUB reader. Behind the gate every frame goes out as two: a header of our own (`D` and the frame's
+//! PUB has one subscriber, the PUB reader. Behind the ZMTP proxy every frame goes out as two: a header of our own (`D` and the frame's
 //! number, or `P` for a probe), and the frame. The PUB reader strips the header. The number tells it that nothing was missed; a probe
 //! tells it that its subscription has come into force, because PUB itself never says so.
 //!
@@ -15,10 +15,10 @@
 
 use super::inner::PrivateFolder;
 use super::limiter::ConnectionLimiter;
-use super::limits::GateLimits;
+use super::limits::ConnectionLimits;
 use super::pub_reader::{self, Subscribers};
 use super::violation::{CutReason, ViolationLog, count};
-use super::{gate, subscriber_task};
+use super::{proxy, subscriber_task};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::io::{Address, Capability, Fanout, TransportError};
@@ -67,7 +67,7 @@ enum Right {
 
 /// What the owner, the conductor and the subscriber tasks share.
 pub(super) struct Hub {
-    pub(super) limits: GateLimits,
+    pub(super) limits: ConnectionLimits,
     pub(super) violation_log: ViolationLog,
     pub(super) port: u16,
     pub(super) publisher: PathBuf,
@@ -176,7 +176,7 @@ impl Fanout for ZmqFanout {
 impl Drop for ZmqFanout {
     /// Frees the port at once and ends the thread with everything on it.
     fn drop(&mut self) {
-        gate::close_port(&self.port);
+        proxy::close_port(&self.port);
         self.stop.cancel();
         if let Some(thread) = self.thread.take()
             && thread.thread().id() != std::thread::current().id()
@@ -190,12 +190,12 @@ impl Drop for ZmqFanout {
 /// Opens the port and starts the thread.
 pub(super) async fn fanout(
     bind: &Address,
-    limits: GateLimits,
+    limits: ConnectionLimits,
     violation_log: ViolationLog,
     folder: Arc<PrivateFolder>,
 ) -> Result<Arc<dyn Fanout>, TransportError> {
     let refuse = |source| TransportError::Address { address: bind.clone(), source };
-    let (port, address) = gate::bind(bind).await?;
+    let (port, address) = proxy::bind(bind).await?;
     let listener = port.try_clone().map_err(refuse)?;
     let (private, publisher) = folder.listen().map_err(refuse)?;
     let hub = Arc::new(Hub {
@@ -256,7 +256,7 @@ impl Stage {
         let _ = started.send(Ok(()));
         let limiter = ConnectionLimiter::new(hub.limits.clone(), hub.violation_log.clone(), hub.port);
         let entrance = hub.clone();
-        let accepting = gate::accept(listener, limiter, stop.clone(), move |outer, peer, place| {
+        let accepting = proxy::accept(listener, limiter, stop.clone(), move |outer, peer, place| {
             // Ends with its connection, or with the runtime.
             tokio::spawn(subscriber_task::serve(entrance.clone(), outer, peer, place));
         });
@@ -314,7 +314,7 @@ async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedRe
     }
 }
 
-/// The header of a frame behind the gate.
+/// The header of a frame behind the ZMTP proxy.
 fn header(kind: u8, number: u64) -> Bytes {
     let mut bytes = vec![kind];
     bytes.extend_from_slice(&number.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Carries the messages of one session between its TCP connection and the zeromq socket behind the gate, both ways.
+//! Carries the messages of one session between its TCP connection and the zeromq socket behind the ZMTP proxy, both ways.
 //!
 //! ```text
 //!   LinkSender ─ window ─▶ zeromq ─▶ unix ─▶ relay ─▶ TCP        window opens as bytes are written to TCP
@@ -11,7 +11,7 @@
 
 use super::frame::{FrameError, control, pong};
 use super::limiter::Permit;
-use super::limits::GateLimits;
+use super::limits::ConnectionLimits;
 use super::mux::{MuxChannel, MuxSender, Outgoing};
 use super::stream::{FrameReader, StreamError, write_all};
 use super::violation::{CutReason, ViolationLog, count};
@@ -176,12 +176,12 @@ pub(super) struct Streams {
 /// What a relay serves.
 pub(super) struct Connection {
     pub(super) flow: Arc<Flow>,
-    /// Its permit at the master's gate; a minion's own connection has none.
+    /// Its permit at the master's ZMTP proxy; a minion's own connection has none.
     pub(super) place: Option<Permit>,
     /// The other side, and the port of the master.
     pub(super) peer: SocketAddr,
     pub(super) port: u16,
-    pub(super) limits: GateLimits,
+    pub(super) limits: ConnectionLimits,
 }
 
 /// Relays until either side is done, and tells the socket behind.

@@ -1,13 +1,13 @@
-//! Sessions (4506), the master's side: one ROUTER behind the gate.
+//! Sessions (4506), the master's side: one ROUTER behind the ZMTP proxy.
 //!
-//! The gate gives every connection a number, which stands in front of each message between gate and ROUTER ([`super::mux`]): one
-//! TCP connection is one number is one [`Link`]; none is ever used again. A control message from the gate opens and closes it.
+//! The ZMTP proxy gives every connection a number, which stands in front of each message between ZMTP proxy and ROUTER ([`super::mux`]): one
+//! TCP connection is one number is one [`Link`]; none is ever used again. A control message from the ZMTP proxy opens and closes it.
 
 use super::frame::READY_BYTES_MAX;
-use super::gate;
+use super::proxy;
 use super::inner::{self, PrivateFolder};
 use super::limiter::{ConnectionLimiter, Permit};
-use super::limits::GateLimits;
+use super::limits::ConnectionLimits;
 use super::mux::{Mux, Number, own};
 use super::relay::{CLOSED, Connection, Flow, Inbox, LinkGuard, OPENED, Streams, relay};
 use super::stream::{FrameReader, shake_hands};
@@ -24,13 +24,13 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use zeromq::{RouterRecvHalf, RouterSendHalf, RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage};
 
-/// Identity of the gate at the ROUTER.
-const GATE: &[u8] = b"gate";
+/// Identity of the ZMTP proxy at the ROUTER.
+const PROXY: &[u8] = b"gate";
 
-/// The address of a connection as the ROUTER sees it: the gate, and the connection's number.
+/// The address of a connection as the ROUTER sees it: the ZMTP proxy, and the connection's number.
 #[derive(Clone)]
 struct RoutingId {
-    gate: Bytes,
+    proxy: Bytes,
     number: Bytes,
 }
 
@@ -38,16 +38,16 @@ fn number(frame: &[u8]) -> Option<Number> {
     Some(u64::from_be_bytes(frame.try_into().ok()?))
 }
 
-/// What the gate of one port needs for each connection.
+/// What the ZMTP proxy of one port needs for each connection.
 struct Entrance {
     /// Kept for as long as the ROUTER is bound in it.
     _folder: Arc<PrivateFolder>,
     mux: Mux,
-    limits: GateLimits,
+    limits: ConnectionLimits,
     violation_log: ViolationLog,
     port: u16,
     numbers: AtomicU64,
-    /// Connections that are through the gate and not yet seen by the ROUTER's loop.
+    /// Connections that are through the ZMTP proxy and not yet seen by the ROUTER's loop.
     arriving: Mutex<BTreeMap<Number, Arc<Flow>>>,
 }
 
@@ -81,8 +81,8 @@ impl Entrance {
 
     /// The stranger's handshake.
     async fn admit(&self, outer: TcpStream, number: Number) -> Result<Streams, CutReason> {
-        gate::tune(&outer, &self.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
-        gate::limit_unsent(&outer).map_err(|error| CutReason::Failed(error.into()))?;
+        proxy::tune(&outer, &self.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
+        proxy::limit_unsent(&outer).map_err(|error| CutReason::Failed(error.into()))?;
         let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
         shake_hands(&mut reader, "ROUTER", &[], "DEALER").await?;
         let outer_ahead = reader.into_buffer();
@@ -113,25 +113,25 @@ impl Listener for SessionListener {
 
 impl Drop for SessionListener {
     fn drop(&mut self) {
-        gate::close_port(&self.port);
+        proxy::close_port(&self.port);
     }
 }
 
 /// Opens the port. Runs on the caller's runtime.
 pub(super) async fn listen(
     bind: &Address,
-    limits: GateLimits,
+    limits: ConnectionLimits,
     violation_log: ViolationLog,
     folder: Arc<PrivateFolder>,
 ) -> Result<Box<dyn Listener>, TransportError> {
     let refuse = |source| TransportError::Address { address: bind.clone(), source };
-    let (port, address) = gate::bind(bind).await?;
+    let (port, address) = proxy::bind(bind).await?;
     let listener = TcpListener::from_std(port.try_clone().map_err(refuse)?).map_err(refuse)?;
     let (private, router) = folder.listen().map_err(refuse)?;
     let mut socket = RouterSocket::new();
     socket.bind_listener(private).await.map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
     // It ends with the ROUTER, which ends with its last link.
-    let entered = inner::enter(&router, "DEALER", GATE, "ROUTER").await;
+    let entered = inner::enter(&router, "DEALER", PROXY, "ROUTER").await;
     let (stream, ahead) = entered.map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
     let mux = Mux::new(stream, ahead);
     let closing = CancellationToken::new();
@@ -149,7 +149,7 @@ pub(super) async fn listen(
     let (sender, receiver) = socket.split();
     tokio::spawn(route(sender, receiver, entrance.clone(), accepted, closing.clone()));
     let serving = closing.clone();
-    tokio::spawn(gate::accept(listener, limiter, closing.clone(), move |outer, peer, place| {
+    tokio::spawn(proxy::accept(listener, limiter, closing.clone(), move |outer, peer, place| {
         tokio::spawn(entrance.clone().serve(outer, peer, place));
     }));
     Ok(Box::new(SessionListener { address, links, port, _closing: serving.drop_guard() }))
@@ -185,14 +185,14 @@ async fn route(
                 // A link whose receiver is dropped is about to be closed; its messages are discarded.
                 let _ = link.map(|link| link.send(own(body)));
             }
-            [gate, from, _, sign] => {
+            [proxy, from, _, sign] => {
                 let Some(number) = number(from) else { continue };
                 if **sign == [OPENED] {
                     let Some(flow) = entrance.arriving.lock().remove(&number) else { continue };
                     let (messages, queue) = mpsc::unbounded_channel();
                     let link = routed_link(
                         flow,
-                        RoutingId { gate: gate.clone(), number: from.clone() },
+                        RoutingId { proxy: proxy.clone(), number: from.clone() },
                         sender.clone(),
                         queue,
                     );
@@ -234,7 +234,7 @@ struct RoutedSender {
 impl LinkSender for RoutedSender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         self.flow.reserve(message.len()).await?;
-        let mut addressed = ZmqMessage::from(self.routing_id.gate.clone());
+        let mut addressed = ZmqMessage::from(self.routing_id.proxy.clone());
         addressed.push_back(self.routing_id.number.clone());
         addressed.push_back(message);
         self.router.send(addressed).await.map_err(|_| self.flow.closed())

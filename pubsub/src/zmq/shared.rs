@@ -32,7 +32,7 @@ impl Inboxes {
         self.0.lock()
     }
 
-    /// Hands over what the gate says: a connection's number, and its message or the sign that nothing more will come.
+    /// Hands over what the ZMTP proxy says: a connection's number, and its message or the sign that nothing more will come.
     fn deliver(&self, frames: &[Bytes]) {
         let number = |frame: &Bytes| frame.as_ref().try_into().ok().map(Number::from_be_bytes);
         match frames {

@@ -1,11 +1,11 @@
-//! A subscription (4505), the minion's side: all of them over one SUB ([`super::shared`]), each a connection of its own behind the gate.
+//! A subscription (4505), the minion's side: all of them over one SUB ([`super::shared`]), each a connection of its own behind the ZMTP proxy.
 //!
-//! The SUB subscribes to everything; the gate keeps that to itself and shows the master the capability instead. The
-//! subscription is established when the master's gate says so with an empty frame.
+//! The SUB subscribes to everything; the ZMTP proxy keeps that to itself and shows the master the capability instead. The
+//! subscription is established when the master's ZMTP proxy says so with an empty frame.
 
 use super::frame::{FrameError, READY_BYTES_MAX, control, message};
-use super::gate::{self, Called};
-use super::limits::GateLimits;
+use super::proxy::{self, Called};
+use super::limits::ConnectionLimits;
 use super::mux::{MuxSender, Number};
 use super::relay::{CLOSED, Flow, Inbox, LinkGuard};
 use super::shared::{Shared, Sockets};
@@ -25,13 +25,13 @@ pub(super) const SUBSCRIBE: u8 = 1;
 pub(super) async fn subscribe(
     address: &Address,
     capability: Capability,
-    limits: &GateLimits,
+    limits: &ConnectionLimits,
     violation_log: ViolationLog,
     sockets: &Sockets,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let called = Called::default();
     let opening = open(address, capability, &violation_log, sockets, &called, limits);
-    gate::in_time(address, limits.handshake_timeout, &violation_log, &called, opening).await
+    proxy::in_time(address, limits.handshake_timeout, &violation_log, &called, opening).await
 }
 
 async fn open(
@@ -40,12 +40,12 @@ async fn open(
     violation_log: &ViolationLog,
     sockets: &Sockets,
     called: &Called,
-    limits: &GateLimits,
+    limits: &ConnectionLimits,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let peer = address.to_string();
     let closed =
         |cause: &dyn std::fmt::Display| TransportError::Closed { peer: peer.clone(), cause: cause.to_string() };
-    let outer = gate::connect(address, limits).await?;
+    let outer = proxy::connect(address, limits).await?;
     let master = called.reached(&outer)?;
     let blame = |error: StreamError| {
         violation_log.ended(master.ip(), master.port(), &error.into());
@@ -62,7 +62,7 @@ async fn open(
     let welcome = match reader.next().await {
         Ok(welcome) => welcome,
         Err(StreamError::Closed) => {
-            return Err(closed(&"the gate closed it: the capability is unknown or used, or another master answered"));
+            return Err(closed(&"the ZMTP proxy closed it: the capability is unknown or used, or another master answered"));
         }
         Err(error) => {
             let refused = closed(&error);

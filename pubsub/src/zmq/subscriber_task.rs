@@ -1,7 +1,7 @@
-//! One subscriber's connection at the fan-out's gate: lets it in on a capability, and carries frames to it from its queue.
+//! One subscriber's connection at the fan-out's ZMTP proxy: lets it in on a capability, and carries frames to it from its queue.
 
 use super::frame::{FrameError, READY_BYTES_MAX};
-use super::gate;
+use super::proxy;
 use super::limiter::Permit;
 use super::pub_reader::{QueueEnd, Registration, Subscribers};
 use super::publish::Hub;
@@ -57,7 +57,7 @@ impl Drop for Ticket {
 
 /// Handshake, capability, and a queue of its own once the PUB reader is connected.
 async fn admit(hub: &Arc<Hub>, outer: &TcpStream) -> Result<Admitted, CutReason> {
-    gate::tune(outer, &hub.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
+    proxy::tune(outer, &hub.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
     let mut reader = FrameReader::new(outer, READY_BYTES_MAX);
     shake_hands(&mut reader, "PUB", &[], "SUB").await?;
     let first = reader.next().await?.whole_message().map_err(StreamError::from)?;

@@ -1,4 +1,4 @@
-//! Connections that the gate refused or cut: counters by reason, and a small table that names the offenders.
+//! Connections that the ZMTP proxy refused or cut: counters by reason, and a small table that names the offenders.
 //!
 //! **Invariants.** Whatever strangers do, this costs a fixed amount of memory and a few log lines a second: the table has
 //! [`OFFENDERS_MAX`] rows, and a new offender takes the place of the one with the fewest violations, so that those who matter
@@ -22,13 +22,13 @@ const LINES_PER_SECOND: u32 = 3;
 /// Declares counters with their names.
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What the gate did, by reason. Read by the owner at any time.
+        /// What the ZMTP proxy did, by reason. Read by the owner at any time.
         #[derive(Debug, Default)]
-        pub struct GateCounters {
+        pub struct ProxyCounters {
             $($(#[$doc])* pub $name: AtomicU64,)*
         }
 
-        impl GateCounters {
+        impl ProxyCounters {
             /// All counters with their names, for metrics.
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Relaxed)),)*]
@@ -118,7 +118,7 @@ impl From<StreamError> for CutReason {
 
 impl CutReason {
     /// Its counter, and the counter's name if the other side is to blame.
-    fn entry<'a>(&self, counters: &'a GateCounters) -> Option<(&'a AtomicU64, Option<&'static str>)> {
+    fn entry<'a>(&self, counters: &'a ProxyCounters) -> Option<(&'a AtomicU64, Option<&'static str>)> {
         let (counter, blame) = match self {
             Self::Stream(StreamError::Closed | StreamError::Io(_)) => (&counters.closed, None),
             Self::Stream(StreamError::Frame(error)) => match error {
@@ -149,7 +149,7 @@ impl CutReason {
 /// Counters and offenders of one transport.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ViolationLog {
-    pub(super) counters: Arc<GateCounters>,
+    pub(super) counters: Arc<ProxyCounters>,
     pub(super) violations: Arc<Violations>,
 }
 
@@ -177,7 +177,7 @@ pub struct Violation {
     pub address: IpAddr,
     /// The port of the master at which it happened.
     pub port: u16,
-    /// The name of the counter in [`GateCounters`], or what a caller of [`Violations::note`] says.
+    /// The name of the counter in [`ProxyCounters`], or what a caller of [`Violations::note`] says.
     pub reason: &'static str,
     /// How often.
     pub count: u64,
@@ -234,7 +234,7 @@ impl Violations {
         table.lines += 1;
         let more = std::mem::take(&mut table.unsaid);
         drop(table);
-        tracing::warn!(%address, port, reason, total, more, "the gate refused or cut a connection");
+        tracing::warn!(%address, port, reason, total, more, "the ZMTP proxy refused or cut a connection");
     }
 
     /// The worst offenders since the start, the most frequent first.

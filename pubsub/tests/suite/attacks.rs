@@ -1,8 +1,8 @@
-//! What strangers may do to the gate's ports: nothing that others would notice.
+//! What strangers may do to the ZMTP proxy's ports: nothing that others would notice.
 
 use crate::support::{anywhere, connected, pattern, quick, soon, until, zmq};
 use bytes::Bytes;
-use saltern_pubsub::zmq::{GateCounters, GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ProxyCounters, ConnectionLimits, ZmqTransport};
 use saltern_wire::io::{Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -17,11 +17,11 @@ pub struct Master {
     pub fanout: Arc<dyn Fanout>,
     pub session: (Link, Link),
     pub subscription: Box<dyn LinkReceiver>,
-    pub counters: Arc<GateCounters>,
+    pub counters: Arc<ProxyCounters>,
 }
 
 impl Master {
-    pub async fn start(limits: GateLimits) -> Self {
+    pub async fn start(limits: ConnectionLimits) -> Self {
         let transport = zmq(limits);
         let mut listener = transport.listen(&anywhere()).await.expect("listen");
         let fanout = transport.fanout(&anywhere()).await.expect("fanout");
@@ -81,12 +81,12 @@ pub fn announce(len: u64) -> Vec<u8> {
     bytes
 }
 
-/// Sends `bytes` and waits until the gate closes the connection.
+/// Sends `bytes` and waits until the ZMTP proxy closes the connection.
 pub async fn attack(address: &Address, bytes: &[u8]) {
     let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
-    // The gate may have closed it before the last byte.
+    // The ZMTP proxy may have closed it before the last byte.
     let _ = stream.write_all(bytes).await;
-    soon("the gate closes it", async {
+    soon("the ZMTP proxy closes it", async {
         let mut heard = [0; 4096];
         while let Ok(1..) = stream.read(&mut heard).await {}
     })
@@ -183,7 +183,7 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
 #[tokio::test]
 async fn the_silent_and_the_slow_are_cut_in_time() {
     // Real seconds: the fan-out has a runtime of its own, whose clock a test cannot pause.
-    let mut master = Master::start(GateLimits { handshake_timeout: Duration::from_secs(6), ..quick() }).await;
+    let mut master = Master::start(ConnectionLimits { handshake_timeout: Duration::from_secs(6), ..quick() }).await;
     let [session, fanout] = master.ports();
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
     let dealer = greeting();
@@ -202,7 +202,7 @@ async fn the_silent_and_the_slow_are_cut_in_time() {
     }
     until("time-outs", || count(&master.counters.timed_out) == 6).await;
     for mut stream in held {
-        let _ = soon("the gate closes it", stream.read_to_end(&mut Vec::new())).await;
+        let _ = soon("the ZMTP proxy closes it", stream.read_to_end(&mut Vec::new())).await;
     }
     master.still_serves().await;
 }
@@ -257,7 +257,7 @@ async fn a_subscriber_that_speaks_after_its_welcome_is_cut() {
 
 #[tokio::test]
 async fn too_many_are_refused_by_the_limiter_and_the_rest_are_served() {
-    let limits = GateLimits { unproven_max: 8, ..quick() };
+    let limits = ConnectionLimits { unproven_max: 8, ..quick() };
     let mut master = Master::start(limits).await;
     let [session, _] = master.ports();
     // The minion that is there has proved itself by the second message that it was sent.

@@ -3,7 +3,7 @@
 
 use crate::attacks::{Master, count, greeting, ready};
 use crate::support::{connected, quick, soon, until};
-use saltern_pubsub::zmq::GateLimits;
+use saltern_pubsub::zmq::ConnectionLimits;
 use saltern_wire::io::{Address, Link, Transport};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -41,7 +41,7 @@ async fn is_answered(link: &mut Link) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_behaves_is_answered_while_others_do_their_worst() {
-    let limits = GateLimits {
+    let limits = ConnectionLimits {
         connections_max: 3000,
         connections_per_address_max: 300,
         arrivals_per_address_burst: 500,
@@ -107,7 +107,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
 async fn thousands_at_once_each_hear_a_word() {
     const FLEET: usize = 600;
     let mut master =
-        Master::start(GateLimits { connections_max: 3000, connections_per_address_max: 3000, ..quick() }).await;
+        Master::start(ConnectionLimits { connections_max: 3000, connections_per_address_max: 3000, ..quick() }).await;
     let [session, _] = master.ports();
     let transport = master.transport.clone();
     let mut fleet = JoinSet::new();

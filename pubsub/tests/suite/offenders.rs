@@ -1,8 +1,8 @@
-//! The gate counts violations by address, on both ports and on the minion's side as well.
+//! The ZMTP proxy counts violations by address, on both ports and on the minion's side as well.
 
 use crate::attacks::{Master, announce, attack, count, greeting, ready};
 use crate::support::{quick, soon, until, zmq};
-use saltern_pubsub::zmq::{GateLimits, Violation};
+use saltern_pubsub::zmq::{ConnectionLimits, Violation};
 use saltern_wire::io::{Address, Capability, Transport, TransportError};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -48,7 +48,7 @@ async fn offenders_are_named_with_address_port_and_reason() {
 
 #[tokio::test]
 async fn one_address_does_not_take_what_others_need() {
-    let limits = GateLimits {
+    let limits = ConnectionLimits {
         connections_per_address_max: 30,
         arrivals_per_address_burst: 60,
         arrivals_per_address_per_second: 1,
@@ -76,7 +76,7 @@ async fn one_address_does_not_take_what_others_need() {
 
 #[tokio::test]
 async fn a_flood_that_proves_nothing_gives_way() {
-    let limits = GateLimits { unproven_max: 8, ..quick() };
+    let limits = ConnectionLimits { unproven_max: 8, ..quick() };
     let mut master = Master::start(limits).await;
     let [session, fanout] = master.ports();
     let mut flood = Vec::new();
@@ -136,7 +136,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         ("a name for itself", vec![named], "bad_identity"),
         ("another socket", vec![[greeting(), ready(&[("Socket-Type", b"REP")])].concat()], "bad_frame"),
     ];
-    let hasty = zmq(GateLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
+    let hasty = zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
     let transport = zmq(quick());
     for (what, speech, reason) in cases {
         let transport = if reason == "timed_out" { &hasty } else { &transport };

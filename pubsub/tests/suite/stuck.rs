@@ -3,7 +3,7 @@
 use crate::attacks::{Master, announce, count, greeting, ready};
 use crate::support::{connected, fast_forward, pattern, quick, soon, until};
 use bytes::Bytes;
-use saltern_pubsub::zmq::GateLimits;
+use saltern_pubsub::zmq::ConnectionLimits;
 use saltern_wire::io::{Address, Capability, TransportError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,7 +19,7 @@ async fn hard_of_hearing(to: &Address) -> TcpStream {
 
 #[tokio::test]
 async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
-    let limits = GateLimits { stall_timeout: Duration::from_millis(300), ..quick() };
+    let limits = ConnectionLimits { stall_timeout: Duration::from_millis(300), ..quick() };
     let mut master = Master::start(limits).await;
     let [_, fanout] = master.ports();
     let capability = Capability([7; 16]);
@@ -43,7 +43,7 @@ async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
 
 #[tokio::test]
 async fn a_minion_that_stops_reading_its_session_is_cut_and_what_waits_is_bounded() {
-    let limits = GateLimits { stall_timeout: Duration::from_millis(500), ..quick() };
+    let limits = ConnectionLimits { stall_timeout: Duration::from_millis(500), ..quick() };
     let mut master = Master::start(limits).await;
     let [session, _] = master.ports();
     let mut stream = hard_of_hearing(&session).await;
@@ -69,7 +69,7 @@ async fn a_minion_that_stops_reading_its_session_is_cut_and_what_waits_is_bounde
 
 #[tokio::test]
 async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() {
-    let mut master = Master::start(GateLimits { unproven_frame_bytes_max: 4096, ..quick() }).await;
+    let mut master = Master::start(ConnectionLimits { unproven_frame_bytes_max: 4096, ..quick() }).await;
     let [session, _] = master.ports();
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
     let mut stream = TcpStream::connect((session.host(), session.port())).await.expect("connect");
@@ -90,13 +90,13 @@ async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() 
 /// A minion with a large return in its outbox sends it as soon as its own part of the handshake is done.
 #[tokio::test]
 async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
-    let limits = GateLimits { unproven_frame_bytes_max: 4096, ..quick() };
+    let limits = ConnectionLimits { unproven_frame_bytes_max: 4096, ..quick() };
     let mut master = Master::start(limits).await;
     let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
     for number in 0..4 {
         minion.sender.send(pattern(number, 60_000)).await.expect("send");
     }
-    // Long enough for the frames to arrive at a gate that does not know yet whose they are.
+    // Long enough for the frames to arrive at a ZMTP proxy that does not know yet whose they are.
     tokio::time::sleep(Duration::from_millis(100)).await;
     for number in 0..2 {
         served.sender.send(pattern(number, 100)).await.expect("send");

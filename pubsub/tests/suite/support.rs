@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use saltern_pubsub::memory::MemoryNetwork;
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::io::{Address, Link, LinkReceiver, Listener, Transport, TransportError};
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;
 use std::future::Future;
@@ -18,17 +18,17 @@ pub fn transports() -> [(&'static str, Arc<dyn Transport>); 2] {
 }
 
 /// Limits with time-outs that no busy machine reaches, and for links that carry anything without a handshake.
-pub fn quick() -> GateLimits {
-    GateLimits {
+pub fn quick() -> ConnectionLimits {
+    ConnectionLimits {
         connections_max: 1000,
         unproven_frame_bytes_max: NOISE_MESSAGE_BYTES_MAX,
         handshake_timeout: PATIENCE / 2,
         stall_timeout: PATIENCE / 2,
-        ..GateLimits::default()
+        ..ConnectionLimits::default()
     }
 }
 
-pub fn zmq(limits: GateLimits) -> ZmqTransport {
+pub fn zmq(limits: ConnectionLimits) -> ZmqTransport {
     ZmqTransport::new(limits).expect("a private folder")
 }
 

@@ -3,7 +3,7 @@
 use crate::support::{anywhere, connected, ending, pattern, quick, soon, transports, until, zmq};
 use bytes::Bytes;
 use saltern_pubsub::memory::MemoryNetwork;
-use saltern_pubsub::zmq::GateLimits;
+use saltern_pubsub::zmq::ConnectionLimits;
 use saltern_wire::io::{Address, Capability, Transport, TransportError};
 use saltern_wire::limits::{FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS, NOISE_MESSAGE_BYTES_MAX};
 use std::time::Duration;
@@ -342,7 +342,7 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
 async fn a_peer_that_accepts_and_never_speaks_is_given_up_in_time() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = Address::new("127.0.0.1", silent.local_addr().expect("address").port());
-    let transport = zmq(GateLimits { handshake_timeout: Duration::from_millis(1500), ..quick() });
+    let transport = zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(1500), ..quick() });
     let both = async { tokio::join!(transport.dial(&address), transport.subscribe(&address, Capability([1; 16]))) };
     let (dialled, subscribed) = soon("both give up", both).await;
     let (dialled, subscribed) = (dialled.err(), subscribed.err());

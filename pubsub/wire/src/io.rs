@@ -249,7 +249,7 @@ pub trait Listener: Send + 'static {
     fn address(&self) -> Address;
 }
 
-/// A one-time right to subscribe to one master's fan-out; handed out inside a session, read by the gate of port 4505.
+/// A one-time right to subscribe to one master's fan-out; handed out inside a session, read by the ZMTP proxy of port 4505.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Capability(pub [u8; 16]);
 
@@ -264,7 +264,7 @@ impl Capability {
         Self(bytes)
     }
 
-    /// Returns whether it has the form that [`Capability::issue`] gives. This grants nothing. It only lets a gate tell a minion
+    /// Returns whether it has the form that [`Capability::issue`] gives. This grants nothing. It only lets a ZMTP proxy tell a minion
     /// that a load balancer sent to the wrong master from a peer that sends garbage.
     pub fn is_well_formed(&self) -> bool {
         self.0.starts_with(&Self::PREFIX)

@@ -347,7 +347,7 @@ pub struct Grant {
     /// The master's own address for it. A minion uses only the port, with the host at which it reached the session, because the
     /// master cannot know how it is reached from the minion's network.
     pub address: Address,
-    /// Opens the gate, once.
+    /// Admits its holder to the fan-out, once.
     pub capability: Capability,
     /// Decrypts the frames.
     pub key: FanoutKey,

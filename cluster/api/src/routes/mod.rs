@@ -64,7 +64,7 @@ use saltern_delivery::watch::Watch;
 use saltern_members::drill::Drill;
 use saltern_node::Node;
 use saltern_node::backup_schedule::BackupSchedule;
-use saltern_pubsub::zmq::{GateCounters, Violations};
+use saltern_pubsub::zmq::{ProxyCounters, Violations};
 use saltern_sources::Followers;
 use saltern_store::Tables;
 use saltern_store::command::Command;
@@ -117,7 +117,7 @@ pub struct Api {
     /// The sessions of this master.
     pub sessions: Sessions,
     /// What guards the ports for minions, if there is one.
-    pub(crate) gate: Option<Gate>,
+    pub(crate) proxy: Option<ZmtpProxy>,
     /// Streams of jobs and events.
     pub watch: Watch,
     /// Takes jobs.
@@ -160,12 +160,12 @@ pub struct Api {
 pub type Answered<T> = Result<Json<Answer<T>>, HttpError>;
 
 impl Api {
-    /// The API of a running master. `token` is what lets callers in who are not root or this process's own user; `gate` is
+    /// The API of a running master. `token` is what lets callers in who are not root or this process's own user; `proxy` is
     /// what guards its ports for minions.
     pub fn new(
         node: &Node,
         token: Option<Zeroizing<String>>,
-        gate: Option<Gate>,
+        proxy: Option<ZmtpProxy>,
         schedule: Option<BackupSchedule>,
         followers: Arc<Followers>,
     ) -> Arc<Self> {
@@ -179,7 +179,7 @@ impl Api {
             credentials: Arc::clone(&node.credentials),
             presence: node.presence.clone(),
             sessions: node.sessions.clone(),
-            gate,
+            proxy,
             watch: node.watch.clone(),
             jobs: Arc::clone(&node.jobs),
             io: node.io.clone(),
@@ -316,9 +316,9 @@ impl Api {
 
 /// What guards the ports for minions, as far as operators hear of it.
 #[derive(Clone)]
-pub struct Gate {
+pub struct ZmtpProxy {
     /// What it did, by reason.
-    pub counters: Arc<GateCounters>,
+    pub counters: Arc<ProxyCounters>,
     /// To whom.
     pub violations: Arc<Violations>,
 }

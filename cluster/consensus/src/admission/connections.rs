@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 /// What a limiter admits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ConnectionLimits {
+pub struct LimiterConfig {
     /// Most unauthenticated connections at one time.
     pub places: usize,
     /// Most of them from one address.
@@ -26,7 +26,7 @@ pub struct ConnectionLimits {
 /// The limiter of one port. Clones share it.
 #[derive(Clone)]
 pub struct ConnectionLimiter {
-    limits: ConnectionLimits,
+    limits: LimiterConfig,
     inside: Arc<Mutex<VecDeque<Connections>>>,
     refused: Arc<AtomicU64>,
     cut: Arc<AtomicU64>,
@@ -40,7 +40,7 @@ struct Connections {
 
 impl ConnectionLimiter {
     /// A limiter without connections.
-    pub fn new(limits: ConnectionLimits) -> Self {
+    pub fn new(limits: LimiterConfig) -> Self {
         Self { limits, inside: Arc::default(), refused: Arc::default(), cut: Arc::default() }
     }
 
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn the_oldest_connection_makes_room_for_a_newcomer() {
-        let limiter = ConnectionLimiter::new(ConnectionLimits { places: 2, per_address: 2 });
+        let limiter = ConnectionLimiter::new(LimiterConfig { places: 2, per_address: 2 });
         let first = limiter.enter(address(1)).expect("room");
         let second = limiter.enter(address(2)).expect("room");
         let third = limiter.enter(address(3)).expect("room, at the cost of the first");
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn one_address_takes_its_share_and_costs_no_other_address_a_place() {
-        let limiter = ConnectionLimiter::new(ConnectionLimits { places: 3, per_address: 1 });
+        let limiter = ConnectionLimiter::new(LimiterConfig { places: 3, per_address: 1 });
         let honest = limiter.enter(address(1)).expect("room");
         let stranger = limiter.enter(address(2)).expect("room");
         assert!((0..100).all(|_| limiter.enter(address(2)).is_none()));

@@ -3,7 +3,7 @@
 //! Both sides show a certificate of the cluster CA, which names the master it was issued to; a dialler refuses an answer
 //! from any master but the one it meant. Certificates: [`crate::pki`]. A master with an `interface` of its own dials from it.
 
-use crate::admission::connections::{ConnectionLimiter, ConnectionLimits};
+use crate::admission::connections::{ConnectionLimiter, LimiterConfig};
 use crate::mesh::{MeshListener, MeshTransport};
 use crate::pki::{self, Credentials, PkiError};
 use bytes::Bytes;
@@ -155,7 +155,7 @@ async fn handshake_all(
     stop: CancellationToken,
 ) {
     let limiter =
-        ConnectionLimiter::new(ConnectionLimits { places: HANDSHAKES_MAX, per_address: HANDSHAKES_PER_ADDRESS_MAX });
+        ConnectionLimiter::new(LimiterConfig { places: HANDSHAKES_MAX, per_address: HANDSHAKES_PER_ADDRESS_MAX });
     let failed = FailedHandshakes::default();
     loop {
         let connection = tokio::select! {

@@ -86,8 +86,8 @@ use tokio_util::task::TaskTracker;
 const PATIENCE: u32 = 2;
 
 /// Handshakes under way at one time. At about 0.3 ms of one core each they are done at once; what the bound is for are
-/// peers that say nothing for [`HANDSHAKE_TIMEOUT_MS`]. A little more than the gate lets in unproven
-/// ([`saltern_pubsub::zmq::GateLimits::UNPROVEN_MAX`]): the gate is fair between sources, a semaphore is not.
+/// peers that say nothing for [`HANDSHAKE_TIMEOUT_MS`]. A little more than the ZMTP proxy lets in unproven
+/// ([`saltern_pubsub::zmq::ConnectionLimits::UNPROVEN_MAX`]): the ZMTP proxy is fair between sources, a semaphore is not.
 const HANDSHAKES_MAX: usize = 4200;
 
 /// Sessions of one master: the file descriptors of one process, two a minion, end earlier.
@@ -195,7 +195,7 @@ pub struct Shared {
     startups: states::Startups,
     /// Whom an operator lately wanted elsewhere.
     dispatched: Mutex<dispatch::Dispatched>,
-    /// Sessions that there is room for: as many as the gate lets in, if that is less than [`SESSIONS_MAX`].
+    /// Sessions that there is room for: as many as the ZMTP proxy lets in, if that is less than [`SESSIONS_MAX`].
     places: u64,
 }
 

@@ -20,7 +20,7 @@ use saltern_consensus::mesh::presence::AttachRoom;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Part of all cores that goes into the cryptography of handshakes, in thousandths. The rest of what attaching costs (the gate,
+/// Part of all cores that goes into the cryptography of handshakes, in thousandths. The rest of what attaching costs (the ZMTP proxy,
 /// the session, its seat, its subscription) is about twice as much again, and the group has to live beside it.
 const SHARE_THOUSANDTHS: u64 = 250;
 

@@ -168,7 +168,7 @@ impl SendQueue {
 pub struct Seat {
     /// The minion's number.
     pub ordinal: Ordinal,
-    /// Opens the gate of the fan-out.
+    /// Admits its holder to the fan-out.
     pub capability: Capability,
     /// When it was given, monotonic: for a moment the minion cannot have subscribed yet.
     pub given: Duration,

@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::clock::SystemEntropy;
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::handshake::Expectation;
@@ -35,7 +35,7 @@ pub struct Phantom {
 impl Phantoms {
     /// Phantoms that trust the cluster with this CA.
     pub fn new(ca: Fingerprint) -> anyhow::Result<Self> {
-        Ok(Self { transport: ZmqTransport::new(GateLimits::default())?, ca })
+        Ok(Self { transport: ZmqTransport::new(ConnectionLimits::default())?, ca })
     }
 
     /// A new key under a name.

@@ -12,7 +12,7 @@ use saltern_jepsen::real::{CALM, SETTLE, Wish, World, swarm};
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::call::{MinionCredentials, Session, SessionSender};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::api::{JobEvent, Submit};
 use saltern_wire::crypto::Identity;
 use saltern_wire::handshake::Expectation;
@@ -108,7 +108,7 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
         expectation: Expectation { ca: world.cluster.ca_fingerprint.parse()?, cluster: None, generation_min: 0 },
     };
     let address = Address::new(fleet.masters[0].address.to_string(), fleet.ports().session);
-    let link = ZmqTransport::new(GateLimits::default())?.dial(&address).await?;
+    let link = ZmqTransport::new(ConnectionLimits::default())?.dial(&address).await?;
     let mut session = Session::open(link, &credentials, &SystemEntropy, SETTLE).await?;
     let attach = Attach {
         version: "0".into(),

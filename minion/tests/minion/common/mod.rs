@@ -13,7 +13,7 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{Caller, MasterCredentials};
-use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::freshness::{FreshnessProof, Newest, NonceTree};
@@ -118,7 +118,7 @@ impl Cluster {
     pub fn on_loopback(masters: &[u64]) -> Self {
         let free = || std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound").port();
         let ports = masters.iter().map(|id| (*id, (free(), free()))).collect();
-        let transport = ZmqTransport::new(GateLimits::default()).expect("a transport");
+        let transport = ZmqTransport::new(ConnectionLimits::default()).expect("a transport");
         Self::on(Wiring::Loopback(transport, ports), MemoryNetwork::new(), masters)
     }
 

@@ -1,4 +1,4 @@
-//! The load on a master, and what it does about it: queues, refusals, expired work, the gate.
+//! The load on a master, and what it does about it: queues, refusals, expired work, the ZMTP proxy.
 
 use super::{count, counter, gauge, seconds};
 use crate::routes::Api;
@@ -34,7 +34,7 @@ struct Database {
     database: &'static str,
 }
 
-/// What the gate did with a connection, or the queue with a minion that wants to attach.
+/// What the ZMTP proxy did with a connection, or the queue with a minion that wants to attach.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Event {
     event: &'static str,
@@ -78,12 +78,12 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     }
     registry.register("proposals_under_way", "Proposals under way at this master while it leads, by lane", proposals);
     databases(registry, api);
-    if let Some(gate) = &api.gate {
+    if let Some(proxy) = &api.proxy {
         let events: Family<Event, Counter> = Family::default();
-        for (event, value) in gate.counters.snapshot() {
+        for (event, value) in proxy.counters.snapshot() {
             events.get_or_create(&Event { event }).inc_by(value);
         }
-        registry.register("gate_events", "What the gate did with connections of minions, by event", events);
+        registry.register("zmtp_proxy_events", "What the ZMTP proxy did with connections of minions, by event", events);
     }
 }
 

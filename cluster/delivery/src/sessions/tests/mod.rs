@@ -106,7 +106,7 @@ impl Scene {
         Self::behind(masters, settings, u64::MAX).await
     }
 
-    /// Masters whose gates let in so many connections.
+    /// Masters whose ZMTP proxies let in so many connections.
     pub(super) async fn behind(masters: u64, settings: Settings, connections_max: u64) -> Self {
         let network = MemoryNetwork::new();
         let truths = MemoryReplica::bootstrap_with(masters, settings);

@@ -87,7 +87,7 @@ async fn a_session_that_works_does_not_go_back_to_waiting() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sessions_that_wait_leave_room_behind_the_gate_that_the_operator_chose() {
+async fn sessions_that_wait_leave_room_behind_the_proxy_that_the_operator_chose() {
     let scene = Scene::behind(2, Settings::default(), 10).await;
     let mut works = Vec::new();
     for number in 0..10 {

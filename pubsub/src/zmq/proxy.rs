@@ -1,4 +1,4 @@
-//! The gate's TCP: how ports are opened, connections accepted and made, and how their sockets are set up.
+//! The ZMTP proxy's TCP: how ports are opened, connections accepted and made, and how their sockets are set up.
 //!
 //! ```text
 //!   TCP ── limiter ── greet, READY ── [capability] ── relay ── private unix socket ── zeromq
@@ -10,7 +10,7 @@
 //! **Invariants.** Running out of file descriptors slows accepting down and ends nothing.
 
 use super::limiter::{ConnectionLimiter, Permit};
-use super::limits::{GateLimits, UNACKNOWLEDGED_MS_MAX};
+use super::limits::{ConnectionLimits, UNACKNOWLEDGED_MS_MAX};
 use super::violation::{CutReason, ViolationLog, count};
 use crate::congestion::Congestion;
 use saltern_wire::cast;
@@ -112,7 +112,7 @@ pub(super) fn limit_unsent(stream: &TcpStream) -> std::io::Result<()> {
 }
 
 /// Connects to `address`, whose name is looked up anew each time. Each of its addresses gets an equal part of the handshake's time.
-pub(super) async fn connect(address: &Address, limits: &GateLimits) -> Result<TcpStream, TransportError> {
+pub(super) async fn connect(address: &Address, limits: &ConnectionLimits) -> Result<TcpStream, TransportError> {
     let within = limits.handshake_timeout;
     let peer = address.to_string();
     let after_ms = cast::millis(within);
