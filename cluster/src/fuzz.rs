@@ -10,7 +10,7 @@ use saltern_consensus::mesh::message::{Channel, Numbered, Proposed, RaftCall, Re
 use saltern_consensus::mesh::presence::{Dispatch, PresenceUpdate, Seat};
 use saltern_delivery::submit;
 use saltern_delivery::watch::Cursor;
-use saltern_members::founding::{grant, token};
+use saltern_members::bootstrap::{grant, token};
 use saltern_store::command::{Command, KeyCommand, Proposal, Reply};
 use saltern_wire::access::{ApiToken, Role, check_name};
 use saltern_wire::api::moves::MoveRequest;

@@ -232,18 +232,18 @@ pub enum MasterCommand {
     Bootstrap {
         /// Its name.
         cluster: ClusterId,
-        /// The CA's public key. The founding master holds all of the secret one.
+        /// The CA's public key. The first master holds all of the secret one.
         ca: PublicKey,
         /// What the state secret in force opens, and no other one.
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
         /// The CA's X.509 certificate, PEM.
         ca_certificate_pem: String,
-        /// The directory with the founding master, whose id is 1.
+        /// The directory with the first master, whose id is 1.
         directory: Signed<Directory>,
         /// What YAML seeded.
         settings: Box<Settings>,
-        /// The founder's feature level, which is the cluster's from here on.
+        /// The first master's feature level, which is the cluster's from here on.
         level: u32,
     },
     /// Makes a join token. The truth holds BLAKE3 of its secret only.

@@ -3,12 +3,12 @@
 use crate::error::StoreError;
 use crate::kv::Kv;
 use crate::table::meta;
-use saltern_wire::level::{LEVEL, LEVEL_UNFOUNDED, Newer};
+use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED, Newer};
 use std::sync::Arc;
 
 /// The level at which a state stands; an error if this build does not know it.
 pub(crate) fn read(kv: &Arc<dyn Kv>) -> Result<u32, StoreError> {
-    let number = meta::number(kv, meta::LEVEL)?.unwrap_or(LEVEL_UNFOUNDED.into());
+    let number = meta::number(kv, meta::LEVEL)?.unwrap_or(LEVEL_NOT_BOOTSTRAPPED.into());
     let level = u32::try_from(number).map_err(|error| StoreError::corrupt("the feature level", error))?;
     require_known("the state of this master", level)?;
     Ok(level)

@@ -33,7 +33,7 @@ const ID: MasterId = MasterId(1);
 
 const STATE_SECRET: [u8; 32] = [5; 32];
 
-/// The only master of a founded cluster. Its methods panic if they fail.
+/// The only master of a bootstrapped cluster. Its methods panic if they fail.
 pub struct SingleMaster {
     /// The replicated state.
     pub truth: Truth,
@@ -44,7 +44,7 @@ pub struct SingleMaster {
 }
 
 impl SingleMaster {
-    /// Starts the master and founds the cluster. Its tasks end with the runtime.
+    /// Starts the master and bootstraps the cluster. Its tasks end with the runtime.
     pub async fn start() -> Self {
         let io = Io {
             transport: Arc::new(MemoryNetwork::new().host("m1")),
@@ -66,7 +66,7 @@ impl SingleMaster {
         tokio::spawn(truth.clone().confirm_all());
 
         let master = Self { truth, ring: Keyring::new(&Zeroizing::new(STATE_SECRET)), io };
-        let found = MasterCommand::Bootstrap {
+        let bootstrap = MasterCommand::Bootstrap {
             cluster: CLUSTER,
             ca: ca().public_key(),
             secret_check: check_of(&STATE_SECRET, &SystemEntropy),
@@ -75,7 +75,7 @@ impl SingleMaster {
             settings: Box::default(),
             level: LEVEL,
         };
-        master.apply(Command::Master(found)).await;
+        master.apply(Command::Master(bootstrap)).await;
         master
     }
 

@@ -97,13 +97,13 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// The entries that carry the log on. Lost revisions go first: the master serves as soon as `refound` is applied.
-    pub fn entries(&self, refound: Proposal) -> Vec<Proposal> {
+    /// The entries that carry the log on. Lost revisions go first: the master serves as soon as `force_new_cluster` is applied.
+    pub fn entries(&self, force_new_cluster: Proposal) -> Vec<Proposal> {
         if self.lost.is_empty() {
-            return vec![refound];
+            return vec![force_new_cluster];
         }
         let command = Command::Files(FilesCommand::Forget { lost: self.lost.iter().copied().collect() });
-        vec![Proposal { request: None, by: refound.by, stamp: refound.stamp, command, actor: None }, refound]
+        vec![Proposal { request: None, by: force_new_cluster.by, stamp: force_new_cluster.stamp, command, actor: None }, force_new_cluster]
     }
 }
 
@@ -163,10 +163,10 @@ mod tests {
     }
 
     #[test]
-    fn lost_revisions_are_forgotten_before_the_cluster_is_founded_again() {
+    fn lost_revisions_are_forgotten_before_the_cluster_is_bootstrapped_again() {
         let lost = (TREE, ObjectId([1; 20]));
         let losses = Losses { wanted: Wanted::default(), lost: [lost].into() };
-        let refound = Proposal {
+        let force_new_cluster = Proposal {
             request: None,
             by: MasterId(1),
             stamp: LogicalTime::ZERO,
@@ -174,7 +174,7 @@ mod tests {
             actor: None,
         };
 
-        let entries = losses.entries(refound);
+        let entries = losses.entries(force_new_cluster);
 
         let commands: Vec<_> = entries.into_iter().map(|entry| entry.command).collect();
         let forget = Command::Files(FilesCommand::Forget { lost: vec![lost] });

@@ -1,6 +1,6 @@
 //! Which masters belong to the cluster, and what becomes of its data.
 //!
-//! [`founding`] makes a cluster and joins one, [`membership`] changes it, [`regions`] adapts it to distances. [`backup`] and
+//! [`bootstrap`] makes a cluster and joins one, [`membership`] changes it, [`regions`] adapts it to distances. [`backup`] and
 //! [`recover`] bring its data back, and [`drill`] injects faults on an operator's request. `saltern_node` puts these
 //! together with the other parts of a master.
 //!
@@ -9,10 +9,10 @@
 pub mod backup;
 mod directory;
 pub mod drill;
-pub mod founding;
+pub mod bootstrap;
 pub mod http;
 pub mod membership;
 pub mod recover;
 pub mod regions;
 pub mod settings;
-pub mod succession;
+pub mod new_cluster;

@@ -20,11 +20,11 @@ pub enum StartError {
     /// Raft does not start.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// The cluster could not be founded.
-    #[error("the cluster could not be founded: {0}")]
+    /// The cluster could not be bootstrapped.
+    #[error("the cluster could not be bootstrapped: {0}")]
     Found(ProposeError),
-    /// The founding command was refused.
-    #[error("the cluster could not be founded: {0}")]
+    /// The bootstrap command was refused.
+    #[error("the cluster could not be bootstrapped: {0}")]
     Refused(String),
     /// The directory in the tables is not valid.
     #[error("the directory of masters in the tables is not valid: {0}")]

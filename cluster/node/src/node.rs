@@ -32,7 +32,7 @@ use saltern_members::drill::undo::{self, Cleanup};
 use saltern_members::membership::change::MemberAdmin;
 use saltern_members::membership::drain;
 use saltern_members::settings::Applier;
-use saltern_members::succession;
+use saltern_members::new_cluster;
 use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::MasterCredentials;
@@ -56,7 +56,7 @@ use tokio_util::task::TaskTracker;
 /// How long stopping may take before the process ends anyway: nothing acknowledged depends on an orderly end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the founding command may take: the only voter elects itself first.
+/// How long the bootstrap command may take: the only voter elects itself first.
 const FOUND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often it is looked at whether this master can go on. Meanwhile the store takes no vote and no entry already.
@@ -147,12 +147,12 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a master. `founding` is the first command of a cluster that this master founds; giving it again is harmless.
+    /// Starts a master. `bootstrap` is the first command of a cluster that this master bootstraps; giving it again is harmless.
     pub async fn start(
         config: NodeConfig,
         edges: Edges,
         credentials: Arc<Credentials>,
-        founding: Option<Proposal>,
+        bootstrap: Option<Proposal>,
     ) -> Result<Self, StartError> {
         let (tasks, stop, core_stop) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
         let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
@@ -183,8 +183,8 @@ impl Node {
         if let Some(drill) = config.drill.clone() {
             tasks.spawn(drill.follow(stop.clone()));
         }
-        if let Some(founding) = founding {
-            bootstrap_cluster(&truth, &credentials.endpoints.mesh, founding).await?;
+        if let Some(bootstrap) = bootstrap {
+            bootstrap_cluster(&truth, &credentials.endpoints.mesh, bootstrap).await?;
         }
         carried_on(&truth, &credentials).await?;
         if let Some(drill) = config.drill.clone() {
@@ -411,7 +411,7 @@ fn space(
     Ok(space)
 }
 
-/// The truth's directory, or the one this master was founded or joined with while the truth is still empty.
+/// The truth's directory, or the one this master was bootstrapped or joined with while the truth is still empty.
 fn newest_directory(held: Option<Signed<Directory>>, credentials: &Credentials) -> Result<Directory, StartError> {
     let refuse = |error: &dyn std::fmt::Display| StartError::Directory(error.to_string());
     let given = credentials.directory.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
@@ -422,14 +422,14 @@ fn newest_directory(held: Option<Signed<Directory>>, credentials: &Credentials) 
     Ok(if given.replaces(&held) { given } else { held })
 }
 
-/// Makes this master the first of its cluster and commits the founding command. Both are harmless to repeat.
-async fn bootstrap_cluster(truth: &Truth, mesh: &Address, founding: Proposal) -> Result<(), StartError> {
+/// Makes this master the first of its cluster and commits the bootstrap command. Both are harmless to repeat.
+async fn bootstrap_cluster(truth: &Truth, mesh: &Address, bootstrap: Proposal) -> Result<(), StartError> {
     if truth.tables().cluster().is_some() {
         return Ok(());
     }
     truth.group().bootstrap(truth.id(), mesh).await?;
-    let request = founding.request.unwrap_or(RequestId::from_bytes([0; 16]));
-    let propose = truth.propose(ProposeRequest::control(founding.command).with_id(request));
+    let request = bootstrap.request.unwrap_or(RequestId::from_bytes([0; 16]));
+    let propose = truth.propose(ProposeRequest::control(bootstrap.command).with_id(request));
     let committed = match tokio::time::timeout(FOUND_TIMEOUT, propose).await {
         Ok(committed) => committed.map_err(StartError::Found)?,
         Err(_) => return Err(StartError::Found(ProposeError::Unknown)),
@@ -441,7 +441,7 @@ async fn bootstrap_cluster(truth: &Truth, mesh: &Address, founding: Proposal) ->
 /// jobs that are to be cancelled are open, and the directory is that of masters that are to be fenced.
 async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), StartError> {
     let Ok(given) = credentials.directory.verify(&credentials.ca) else { return Ok(()) };
-    if !succession::is_alone(&given, credentials.master) {
+    if !new_cluster::is_alone(&given, credentials.master) {
         return Ok(());
     }
     let reached = || {

@@ -12,7 +12,7 @@ use saltern_consensus::truth::{Lane, RefusedJoiner, Truth};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Files;
-use saltern_members::founding::grant;
+use saltern_members::bootstrap::grant;
 use saltern_members::membership::{change, secrets, wiped};
 use saltern_pillar::Pillars;
 use saltern_store::command::{Command, FilesCommand, MasterCommand, CommandError, SecretCommand};

@@ -1,4 +1,4 @@
-//! Checks a master's configuration against what it was founded or joined with.
+//! Checks a master's configuration against what it was bootstrapped or joined with.
 //!
 //! Name, addresses, region and zone stand in its certificates and in the signed directory, where masters and minions read them.
 //! A master that obeyed other values would listen where no peer calls, so it refuses to start and says how they are changed.

@@ -26,7 +26,7 @@ use saltern_config::{Config, ConfigError};
 use saltern_consensus::pki;
 use saltern_consensus::quarantine::EXIT_CORRUPT;
 use saltern_consensus::space::{DiskFault, EXIT_DISK};
-use saltern_members::founding::{self, FoundingError, JoinError, RejoinError};
+use saltern_members::bootstrap::{self, BootstrapError, JoinError, RejoinError};
 use saltern_node::{Node, StartError};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
@@ -144,7 +144,7 @@ enum MasterCliError {
     #[error(transparent)]
     Mismatch(#[from] enrolled::Mismatch),
     #[error(transparent)]
-    Founding(#[from] FoundingError),
+    Bootstrap(#[from] BootstrapError),
     #[error(transparent)]
     Join(#[from] JoinError),
     #[error(transparent)]
@@ -210,9 +210,9 @@ impl MasterCliError {
             // The configuration is right, and systemd does not start a master again that ends with 78.
             Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
             Self::Start(error) if error.is_disk_full() => EXIT_DISK,
-            Self::Founding(error) if error.is_disk_full() => EXIT_DISK,
+            Self::Bootstrap(error) if error.is_disk_full() => EXIT_DISK,
             Self::File { source, .. } if StoreError::is_full_io(source) => EXIT_DISK,
-            Self::Founding(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
+            Self::Bootstrap(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
             Self::Mismatch(_) | Self::Newer(_) | Self::Needs(_) => 78,
             Self::Quarantined { .. } => EXIT_CORRUPT,
             Self::Disk(_) | Self::Write { .. } => EXIT_DISK,
@@ -270,7 +270,7 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
         Some(command) => command.and_then(|mut command| command.status()).map(exit_code).map_err(not_run),
         None => work(arguments, config.clone(), inputs, beside).await,
     };
-    new.discard_unless_founded(&config);
+    new.discard_unless_bootstrapped(&config);
     done
 }
 
@@ -313,13 +313,13 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
     match arguments.command {
         MasterCommand::Init(arguments) => {
             let root_key = inputs.root_key.ok_or(MasterCliError::NoInput("root key"))?;
-            let founded = founding::init(&config, root_key, &SystemDisk, &SystemEntropy, &SystemClock::new())?;
-            println!("{founded}\n\n{}", arguments.advice());
+            let bootstrapped = bootstrap::init(&config, root_key, &SystemDisk, &SystemEntropy, &SystemClock::new())?;
+            println!("{bootstrapped}\n\n{}", arguments.advice());
             Ok(0)
         }
         MasterCommand::Join { token } => {
             let token = join_token(token)?;
-            println!("{}", founding::join(&config, &token, &SystemDisk, &SystemEntropy).await?);
+            println!("{}", bootstrap::join(&config, &token, &SystemDisk, &SystemEntropy).await?);
             Ok(0)
         }
         MasterCommand::Run => {
@@ -332,7 +332,7 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
             let _claim = Claim::take(&config.data_dir)?;
             enrolled::require_own_folder(&config)?;
             let (disk, entropy, clock) = (SystemDisk, SystemEntropy, SystemClock::new());
-            println!("{}", founding::rejoin(&config, force, &disk, &entropy, &clock).await?);
+            println!("{}", bootstrap::rejoin(&config, force, &disk, &entropy, &clock).await?);
             Ok(0)
         }
         MasterCommand::Restore(arguments) => {

@@ -5,7 +5,7 @@ use saltern_config::Config;
 use saltern_consensus::ca::root_key::{FILE_BYTES_MAX, RootKey};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::MASTER_FILE;
-use saltern_members::founding::{self, FoundingError};
+use saltern_members::bootstrap::{self, BootstrapError};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::terminal::ask_secret;
@@ -69,15 +69,15 @@ impl NewRootKey {
     pub fn create(&self, config: &Config) -> Result<RootKey, MasterCliError> {
         self.require_elsewhere(&config.data_dir)?;
         let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::New)?;
-        founding::require_vacant(&SystemDisk, &config.data_dir)?;
+        bootstrap::require_vacant(&SystemDisk, &config.data_dir)?;
         let root_key = RootKey::draw(&SystemEntropy);
         let written = self.write(&root_key, &passphrase);
-        written.map_err(|cause| FoundingError::RootKey { path: self.root_key.clone(), cause })?;
+        written.map_err(|cause| BootstrapError::RootKey { path: self.root_key.clone(), cause })?;
         Ok(root_key)
     }
 
     /// Removes the root key of a cluster that never came to be.
-    pub fn discard_unless_founded(&self, config: &Config) {
+    pub fn discard_unless_bootstrapped(&self, config: &Config) {
         if !config.data_dir.join(MASTER_FILE).exists() {
             // The first error is the one to report.
             let _ = std::fs::remove_file(&self.root_key);

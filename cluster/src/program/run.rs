@@ -12,7 +12,7 @@ use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::space::require_writable;
 use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
-use saltern_members::founding;
+use saltern_members::bootstrap;
 use saltern_members::membership::{removed, wiped};
 use saltern_members::regions::duty;
 use saltern_node::backup_schedule::BackupSchedule;
@@ -63,14 +63,14 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let limits = connection_limits(&config)?;
     // Everything that follows writes; what the stores would say of a disk that takes nothing is harder to read.
     require_writable(&config.data_dir)?;
-    let founding = founding::pending(&SystemDisk, &config.data_dir)?;
+    let bootstrap = bootstrap::pending(&SystemDisk, &config.data_dir)?;
     let mesh = Mesh::new(Arc::new(
         TlsMesh::of(&credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
     ));
     if let Some(directory) = removed::look(&credentials, &mesh).await {
         return Err(MasterCliError::Removed(removed_words(&credentials, directory.generation, directory.version)));
     }
-    if let Some(cause) = wiped::look(&config.data_dir, &credentials, &mesh, founding.is_some()).await {
+    if let Some(cause) = wiped::look(&config.data_dir, &credentials, &mesh, bootstrap.is_some()).await {
         return Err(quarantine(&config, &credentials, &cause, remedy).await);
     }
     let isolation =
@@ -79,7 +79,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let (edges, proxy) = edges(&config, &credentials, limits, &isolation, &drill)?;
     // The API's addresses are taken first: a second master with the same configuration ends here, before it touches a log.
     let tcp = saltern_api::http::bind_tcp(config.bind(config.api_port))?;
-    let node = match Node::start(node_config(&config, &drill), edges, Arc::clone(&credentials), founding).await {
+    let node = match Node::start(node_config(&config, &drill), edges, Arc::clone(&credentials), bootstrap).await {
         Ok(node) => node,
         Err(error) => {
             let Some(cause) = error.corruption() else {
@@ -89,9 +89,9 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
             return Err(quarantine(&config, &credentials, &cause, remedy).await);
         }
     };
-    founding::settle(&SystemDisk, &config.data_dir)?;
+    bootstrap::settle(&SystemDisk, &config.data_dir)?;
     let unix = saltern_api::http::bind_unix(&config.socket).await?;
-    let token = founding::api_token(&SystemDisk, &config.api_token_file);
+    let token = bootstrap::api_token(&SystemDisk, &config.api_token_file);
     let token = token.map_err(|source| MasterCliError::File { path: config.api_token_file.display().to_string(), source })?;
     let schedule = config.backup.clone().map(|plan| BackupSchedule::start(plan, &node));
     for destination in config.audit_copies.clone() {

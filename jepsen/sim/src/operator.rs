@@ -19,7 +19,7 @@ use std::time::Duration;
 /// An answer that takes longer is not waited for: longer than a proposal and its retries take.
 const PATIENCE: Duration = Duration::from_secs(25);
 
-/// How long most jobs may wait for their minions: longer than any simulation, and than a founder's clock may be wrong: once
+/// How long most jobs may wait for their minions: longer than any simulation, and than a first master's clock may be wrong: once
 /// the others' clocks tell, after a downtime, the truth's time jumps by as much.
 pub const TTL_MS: u64 = 24 * 3_600_000;
 

@@ -7,8 +7,8 @@
 
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::truth::{ProposeError, ProposeRequest, Truth};
-use saltern_members::founding::grant::{create_token, examine_join, examine_rejoin, issue};
-use saltern_members::founding::token;
+use saltern_members::bootstrap::grant::{create_token, examine_join, examine_rejoin, issue};
+use saltern_members::bootstrap::token;
 use saltern_node::Node;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::api::member::MemberRequest;

@@ -12,8 +12,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The level of a state in which no cluster has been founded yet.
-pub const LEVEL_UNFOUNDED: u32 = 0;
+/// The level of a state in which no cluster has been bootstrapped yet.
+pub const LEVEL_NOT_BOOTSTRAPPED: u32 = 0;
 
 /// The newest level that this build understands. It rises by one with the first change after a release that an older build
 /// could not read or would not apply alike.

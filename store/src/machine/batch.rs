@@ -1,7 +1,7 @@
 //! Batch jobs (Salt's batches): whose turn it is, when a place is free again, and what pauses and ends a job.
 //!
 //! ```text
-//!   OpenBatch ─▶ fill ─▶ Released: up to `slots` minions may be offered it
+//!   OpenBatch ─▶ fill ─▶ Released: up to `width` minions may be offered it
 //!              ▲
 //!   a minion with a place is settled ─▶ (rest of wait_ms) ─┤      the leader proposes ticks; nothing else drives a round
 //!   Tick: a turn was not taken, a rest is over ────────────┤
@@ -9,7 +9,7 @@
 //!   a failure with failhard · End ─▶ held minions are skipped · killed
 //! ```
 //!
-//! **Invariants.** Never more than `slots` minions are waiting, accepted or cooling down. A minion starts only after its acceptance
+//! **Invariants.** Never more than `width` minions are waiting, accepted or cooling down. A minion starts only after its acceptance
 //! is applied here (P17), so the slot of a waiting minion can safely expire. A minion that has accepted keeps its slot until it
 //! answers, however long it is offline, because it may be running. If it loses its key or its journal, the batch pauses. While the
 //! log stands still, turns stand still with it: no minion could claim its slot meanwhile. The lowest numbers come first. Work per command is

@@ -123,8 +123,8 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         .into());
     }
     // A master that was removed takes nothing any more: minions would not believe it.
-    let is_founded = tx.index.ca.is_some();
-    if is_founded && !master::is_known(&tx.over, intent.master)? {
+    let is_bootstrapped = tx.index.ca.is_some();
+    if is_bootstrapped && !master::is_known(&tx.over, intent.master)? {
         return Err(CommandError::Limit(format!(
             "the master {}, which took the job {}, is not one of the cluster (any more): ask another one",
             intent.master, intent.jid

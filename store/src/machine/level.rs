@@ -11,7 +11,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, level: u32) -> Result<Reply, Stop> {
     Ok(Reply::Done)
 }
 
-/// Raises the level to `level`, if it is not there yet. Used by the founding command, too.
+/// Raises the level to `level`, if it is not there yet. Used by the bootstrap command, too.
 pub(super) fn raise(tx: &mut Tx<'_>, level: u32) -> Result<(), StoreError> {
     require_known(&format!("log entry {}", tx.entry), level)?;
     if level > tx.index.level {

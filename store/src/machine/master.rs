@@ -24,8 +24,8 @@ const NAME_HELD: Duration = Duration::from_secs(600);
 const TOKENS_MAX: usize = 256;
 /// Longest life of a token: it is a secret that lies around.
 const TOKEN_TTL_MS_MAX: u64 = 30 * 24 * 3600 * 1000;
-/// The founding master.
-const FOUNDER: MasterId = MasterId(1);
+/// The first master.
+const FIRST_MASTER: MasterId = MasterId(1);
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, Stop> {
     match command {
@@ -51,11 +51,11 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
         MasterCommand::Directory { directory } => replace_directory(tx, directory),
         MasterCommand::Rejoin { gone, name, public_key } => rejoin(tx, *gone, name, *public_key),
         MasterCommand::ForceNewCluster { cluster, ca_certificate_pem, secret_check, ca, level, directory } => {
-            let Some(mut row) = tx.index.ca.clone() else { return Err(unfounded().into()) };
+            let Some(mut row) = tx.index.ca.clone() else { return Err(not_bootstrapped().into()) };
             row.certificate_pem.clone_from(ca_certificate_pem);
             row.secret_check.clone_from(secret_check);
             row.public_key = ca.unwrap_or(row.public_key);
-            super::refound::apply(tx, *cluster, row, directory)?;
+            super::force_new_cluster::apply(tx, *cluster, row, directory)?;
             super::level::raise(tx, *level)?;
             Ok(Reply::Done)
         }
@@ -64,29 +64,29 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
 
 fn bootstrap(tx: &mut Tx<'_>, row: CaRow, directory: &Signed<Directory>) -> Result<(), Stop> {
     if let Some(held) = &tx.index.ca {
-        return Err(CommandError::Conflict(format!("this cluster was founded already, its id is {}", held.cluster)).into());
+        return Err(CommandError::Conflict(format!("this cluster was bootstrapped already, its id is {}", held.cluster)).into());
     }
     let listed = read(directory, &row.public_key, row.cluster)?;
-    let [founder] = listed.masters.as_slice() else {
+    let [first_master] = listed.masters.as_slice() else {
         return Err(
             CommandError::Invalid(format!("the first directory has {} masters, not one", listed.masters.len())).into()
         );
     };
-    if founder.id != FOUNDER {
-        return Err(CommandError::Invalid(format!("the founding master has the id {}, not {FOUNDER}", founder.id)).into());
+    if first_master.id != FIRST_MASTER {
+        return Err(CommandError::Invalid(format!("the first master has the id {}, not {FIRST_MASTER}", first_master.id)).into());
     }
     let master = MasterRow {
-        name: founder.name.clone(),
-        public_key: founder.public_key,
+        name: first_master.name.clone(),
+        public_key: first_master.public_key,
         joined: tx.time,
         replaces: None,
         token: None,
     };
-    master::put(&mut tx.over, FOUNDER, &master);
-    super::secret::hold_alone(tx, FOUNDER, row.public_key)?;
+    master::put(&mut tx.over, FIRST_MASTER, &master);
+    super::secret::hold_alone(tx, FIRST_MASTER, row.public_key)?;
     meta::put_ca(&mut tx.over, &row);
     tx.index.ca = Some(row);
-    put_next_master(tx, FOUNDER.0 + 1);
+    put_next_master(tx, FIRST_MASTER.0 + 1);
     put_directory(tx, directory);
     Ok(())
 }
@@ -122,7 +122,7 @@ fn check(listed: &Directory, cluster: ClusterId) -> Result<(), CommandError> {
     Ok(())
 }
 
-pub(super) fn unfounded() -> CommandError {
+pub(super) fn not_bootstrapped() -> CommandError {
     CommandError::NotFound("there is no cluster yet; run `saltern-master init`".into())
 }
 
@@ -245,7 +245,7 @@ fn check_name(name: &str) -> Result<(), CommandError> {
 
 /// The next id; ids are never reused.
 fn give_id(tx: &mut Tx<'_>, row: &MasterRow) -> MasterId {
-    let id = MasterId(tx.index.next_master.max(FOUNDER.0));
+    let id = MasterId(tx.index.next_master.max(FIRST_MASTER.0));
     put_next_master(tx, id.0 + 1);
     master::put(&mut tx.over, id, row);
     id
@@ -266,7 +266,7 @@ pub(super) fn forget_token(tx: &mut Tx<'_>, expires: saltern_wire::LogicalTime, 
 }
 
 fn plan(tx: &mut Tx<'_>, next: &Directory) -> Result<Reply, Stop> {
-    let cluster = tx.index.ca.as_ref().ok_or_else(unfounded)?.cluster;
+    let cluster = tx.index.ca.as_ref().ok_or_else(not_bootstrapped)?.cluster;
     check(next, cluster)?;
     let (held, rows) = (held(tx)?, master::all(&tx.over)?);
     require_follows(next, &held, &rows)?;
@@ -337,7 +337,7 @@ fn require_same_identities(next: &Directory, held: &Directory, rows: &[(MasterId
 }
 
 fn replace_directory(tx: &mut Tx<'_>, directory: &Signed<Directory>) -> Result<Reply, Stop> {
-    let ca = tx.index.ca.clone().ok_or_else(unfounded)?;
+    let ca = tx.index.ca.clone().ok_or_else(not_bootstrapped)?;
     let next = read(directory, &ca.public_key, ca.cluster)?;
     let (held, rows) = (held(tx)?, master::all(&tx.over)?);
     require_follows(&next, &held, &rows)?;
@@ -366,7 +366,7 @@ fn replace_directory(tx: &mut Tx<'_>, directory: &Signed<Directory>) -> Result<R
 /// The directory that is in place.
 pub(super) fn held(tx: &Tx<'_>) -> Result<Directory, StoreError> {
     let corrupt = |cause: String| StoreError::corrupt("the directory", cause);
-    let signed = tx.index.directory.as_ref().ok_or_else(|| corrupt("there is none in a founded cluster".into()))?;
+    let signed = tx.index.directory.as_ref().ok_or_else(|| corrupt("there is none in a bootstrapped cluster".into()))?;
     signed.peek().map_err(|error| corrupt(error.to_string()))
 }
 

@@ -28,7 +28,7 @@ mod orphan;
 mod patrol;
 mod pillar;
 mod record;
-mod refound;
+mod force_new_cluster;
 mod retention;
 mod batch;
 mod secret;
@@ -49,7 +49,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use refound::fresh_id;
+pub(crate) use force_new_cluster::fresh_id;
 pub(crate) use tick::next_due;
 
 /// How long a request id finds its first answer. Longer than any client retries.

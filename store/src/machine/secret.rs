@@ -67,7 +67,7 @@ fn rotate(tx: &mut Tx<'_>, held: meta::SecretsRow, epoch: u64, secret_check: &[u
         return Err(CommandError::Conflict(cause).into());
     };
 
-    let mut ca = tx.index.ca.clone().ok_or_else(super::master::unfounded)?;
+    let mut ca = tx.index.ca.clone().ok_or_else(super::master::not_bootstrapped)?;
     ca.secret_check = drawn.secret_check;
     meta::put_ca(&mut tx.over, &ca);
     tx.index.ca = Some(ca);
@@ -86,7 +86,7 @@ pub(super) fn forget_drawn(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// All of the CA's key is with one master: the founder, or the one that carries the truth on alone.
+/// All of the CA's key is with one master: the first master, or the one that carries the truth on alone.
 pub(super) fn hold_alone(tx: &mut Tx<'_>, holder: MasterId, ca: PublicKey) -> Result<(), StoreError> {
     let number = meta::ca_custody(&tx.over)?.map_or(1, |held| held.next_number());
     let row = Custody::of(Holders::alone(number, holder, ca));

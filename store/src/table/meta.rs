@@ -190,7 +190,7 @@ pub(crate) fn put_secrets(over: &mut Overlay, row: SecretsRow) {
     over.put(Table::Meta, key(SECRETS), saltern_wire::encode(&row));
 }
 
-/// Who holds the CA's key; `None` before the cluster was founded.
+/// Who holds the CA's key; `None` before the cluster was bootstrapped.
 pub(crate) fn ca_custody(read: &impl Read) -> Result<Option<Custody>, StoreError> {
     super::get(read, Table::Meta, &key(CA_CUSTODY))
 }

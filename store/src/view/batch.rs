@@ -75,11 +75,11 @@ fn view(open: &OpenJob) -> Option<BatchView> {
     let count = |number: u64| cast::saturating::<u32>(number);
     open.batch.as_ref().map(|batch| BatchView {
         policy: batch.policy,
-        slots: count(batch.slots),
+        slots: count(batch.width),
         held: count(open.held.len()),
         running: count(open.running()),
         cooling_down: count(batch.rests.len() as u64),
-        status: open.status,
+        status: open.stand,
     })
 }
 

@@ -75,12 +75,12 @@ impl Tables {
         self.live().index.settings.clone()
     }
 
-    /// Which cluster; `None` before it was founded.
+    /// Which cluster; `None` before it was bootstrapped.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.live().index.ca.as_ref().map(|ca| ca.cluster)
     }
 
-    /// The cluster's CA; `None` before the cluster was founded.
+    /// The cluster's CA; `None` before the cluster was bootstrapped.
     pub fn ca(&self) -> Option<CertificateAuthority> {
         let row = self.live().index.ca.clone()?;
         Some(CertificateAuthority {
@@ -103,7 +103,7 @@ impl Tables {
         self.reading(|live| Ok(meta::secrets(&live.kv)?.drawn))
     }
 
-    /// Who holds the CA's key; `None` before the cluster was founded.
+    /// Who holds the CA's key; `None` before the cluster was bootstrapped.
     pub fn ca_custody(&self) -> Result<Option<Custody>, StoreError> {
         self.reading(|live| meta::ca_custody(&live.kv))
     }

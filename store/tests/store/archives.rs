@@ -102,7 +102,7 @@ fn successor(generation: u64, cluster: u8, succeeds: &[ClusterId], masters: &[(u
 }
 
 #[test]
-fn a_refounded_truth_keeps_what_it_knows_and_leaves_nothing_open() {
+fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
     let bench = Bench::memory();
     let (mut world, done, open) = lived_in(&bench);
     let fresh = world.state.fresh_master_id();
@@ -138,7 +138,7 @@ fn a_refounded_truth_keeps_what_it_knows_and_leaves_nothing_open() {
     let join = MasterCommand::Join { secret_hash, name: "delta".into(), public_key: public_key("delta", 0) };
     let Ok(Reply::Joined { master }) = world.run(Command::Master(join)) else { panic!("it joins") };
     assert!(master.0 > fresh.0 + 999, "{master}");
-    // A second refounding needs a higher generation still.
+    // A second forced new cluster needs a higher generation still.
     assert!(world.run(successor(2, 9, &[], &[(master.0, "delta")])).is_err());
     let item = world.item_as(Some(RequestId::from_bytes([3; 16])), successor(3, 9, &[], &[(master.0, "delta")]));
     assert_eq!(world.state.apply(&[item]).unwrap()[0].applied, Ok(Reply::Done));

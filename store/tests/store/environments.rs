@@ -15,7 +15,7 @@ fn commit(number: u8) -> ObjectId {
     ObjectId([number; 20])
 }
 
-fn founded(bench: &Bench) -> World {
+fn bootstrapped(bench: &Bench) -> World {
     let mut world = World::new(bench);
     world.run(bootstrap()).unwrap();
     world.enrol(&["web-1"]);
@@ -76,7 +76,7 @@ fn refused(applied: Applied, words: &str) {
 
 #[test]
 fn of_two_pushes_one_wins_also_when_the_same_files_are_current_again() {
-    let mut world = founded(&Bench::memory());
+    let mut world = bootstrapped(&Bench::memory());
     let first = advance(&world, 9);
     push(&mut world, [1]);
     refused(propose(&mut world, first), "another change of files/base came first (master 1 moved it to 0101");
@@ -89,7 +89,7 @@ fn of_two_pushes_one_wins_also_when_the_same_files_are_current_again() {
 
 #[test]
 fn a_proposal_counts_only_while_its_holders_do() {
-    let mut world = founded(&Bench::memory());
+    let mut world = bootstrapped(&Bench::memory());
     let late = held_by(&world, 1, advance(&world, 1));
     world.pass(31);
     refused(world.run(late), "was not made current, because it reached the log too late");
@@ -100,7 +100,7 @@ fn a_proposal_counts_only_while_its_holders_do() {
 #[test]
 fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
     for bench in Bench::both() {
-        let mut world = founded(&bench);
+        let mut world = bootstrapped(&bench);
         push(&mut world, [1]);
         let ((jid, open), (_, late)) = (state_run(&world, 1), state_run(&world, 2));
         world.run(open).unwrap();
@@ -126,7 +126,7 @@ fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
 
 #[test]
 fn an_environment_that_forgets_a_revision_falls_back_with_its_sources() {
-    let mut world = founded(&Bench::memory());
+    let mut world = bootstrapped(&Bench::memory());
     push(&mut world, [1]);
     let first = current(&world);
     push(&mut world, [2, 3]);
@@ -139,7 +139,7 @@ fn an_environment_that_forgets_a_revision_falls_back_with_its_sources() {
 
 #[test]
 fn a_push_needs_its_right_and_is_audited_with_both_commits() {
-    let mut world = founded(&Bench::memory());
+    let mut world = bootstrapped(&Bench::memory());
     push(&mut world, [1]);
     let command = held_by(&world, 1, Advance { forced: true, ..advance(&world, 2) });
     let actor = |role| Actor { name: "ada".into(), role, token: None };
@@ -153,7 +153,7 @@ fn a_push_needs_its_right_and_is_audited_with_both_commits() {
 
 #[test]
 fn environments_and_their_sources_are_bounded() {
-    let mut world = founded(&Bench::memory());
+    let mut world = bootstrapped(&Bench::memory());
     let new = advance(&world, 1);
     refused(
         propose(&mut world, Advance { sources: Vec::new(), ..new.clone() }),

@@ -5,17 +5,17 @@ use crate::world::{Bench, World, deliver, bootstrap_at, outcome, parts, record, 
 use saltern_store::command::{Command, Reply};
 use saltern_store::{FlushBy, Log, LogEntry, Soundness, StoreError, Tables, Verdict};
 use saltern_wire::job::{Progress, Recorded};
-use saltern_wire::level::{LEVEL, LEVEL_UNFOUNDED};
+use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED};
 use std::sync::mpsc;
 
 #[test]
 fn the_level_rises_and_never_falls() {
     for bench in Bench::both() {
         let mut world = World::new(&bench);
-        world.run(bootstrap_at(LEVEL_UNFOUNDED)).unwrap();
-        assert_eq!(world.state.level(), LEVEL_UNFOUNDED);
+        world.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
+        assert_eq!(world.state.level(), LEVEL_NOT_BOOTSTRAPPED);
         world.run(Command::Level { level: LEVEL }).unwrap();
-        world.run(Command::Level { level: LEVEL_UNFOUNDED }).unwrap();
+        world.run(Command::Level { level: LEVEL_NOT_BOOTSTRAPPED }).unwrap();
         assert_eq!(world.state.level(), LEVEL, "{}: an old proposal comes late", bench.name);
         world.state.flush().unwrap();
         drop(world);
@@ -24,7 +24,7 @@ fn the_level_rises_and_never_falls() {
 }
 
 #[test]
-fn a_founder_brings_its_own_level() {
+fn a_first_master_brings_its_own_level() {
     let mut world = World::new(&Bench::memory());
     world.run(bootstrap_at(LEVEL)).unwrap();
     assert_eq!(world.state.level(), LEVEL);
@@ -35,7 +35,7 @@ fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
     let [mut apart, mut together] = [Bench::memory(), Bench::memory()].map(|bench| World::new(&bench));
     let mut jids = Vec::new();
     for world in [&mut apart, &mut together] {
-        world.run(bootstrap_at(LEVEL_UNFOUNDED)).unwrap();
+        world.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
         world.enrol(&["web1", "web2"]);
         jids.push(world.open(1, &[1, 2]));
     }

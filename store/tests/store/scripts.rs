@@ -206,7 +206,7 @@ impl Stage {
                 let affirmed = vec![MineAffirmation { minion, function, held, stamp }];
                 Command::Mine(MineCommand::Affirm { affirmed })
             }
-            "found" => bootstrap(),
+            "bootstrap" => bootstrap(),
             "token" => {
                 let (ttl, uses) = (args.take_key("ttl").unwrap_or("600"), args.take_key("uses").unwrap_or("1"));
                 let (ttl_ms, uses) = (ttl.parse::<u64>()? * 1000, uses.parse()?);

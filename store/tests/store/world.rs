@@ -271,7 +271,7 @@ pub fn bootstrap() -> Command {
     bootstrap_at(LEVEL)
 }
 
-/// Founded by a build of this feature level.
+/// Bootstrapped by a build of this feature level.
 pub fn bootstrap_at(level: u32) -> Command {
     Command::Master(MasterCommand::Bootstrap {
         cluster: cluster(),

@@ -9,7 +9,7 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::{RaftMember, RaftStatus, RefusedJoiner};
 use saltern_fileserver::Survey;
-use saltern_members::founding::grant;
+use saltern_members::bootstrap::grant;
 use saltern_node::duties::PROBE_TIMEOUT;
 use saltern_wire::MasterId;
 use saltern_wire::api::{

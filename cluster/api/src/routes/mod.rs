@@ -280,7 +280,7 @@ impl Api {
         })
     }
 
-    /// The newest directory; `None` before the cluster was founded.
+    /// The newest directory; `None` before the cluster was bootstrapped.
     pub fn directory(&self) -> Option<Directory> {
         let signed = self.truth.tables().directory()?;
         signed.peek().inspect_err(|error| tracing::error!(%error, "the directory cannot be read")).ok()

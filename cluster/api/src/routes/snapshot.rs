@@ -60,7 +60,7 @@ fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _place: OwnedSemaph
     match write(&api.files, &api.credentials, &mut sink) {
         Ok(written) => tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote an archive"),
         Err(ArchiveWriteError::Unwanted) => tracing::info!("the client stopped reading the archive"),
-        Err(error @ (ArchiveWriteError::Store(_) | ArchiveWriteError::Files(_) | ArchiveWriteError::Unfounded)) => {
+        Err(error @ (ArchiveWriteError::Store(_) | ArchiveWriteError::Files(_) | ArchiveWriteError::NotBootstrapped)) => {
             tracing::error!(%error, "an archive was not written to its end");
             // The client may be gone as well.
             let _ = sender.blocking_send(Err(io::Error::other(error.to_string())));

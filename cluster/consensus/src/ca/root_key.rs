@@ -45,7 +45,7 @@ pub const FILE_BYTES_MAX: u64 = 16 * 1024;
 /// All of the CA's key, and the cluster that it was made for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootKey {
-    /// The cluster that was founded with it. One that was restored with it has another id.
+    /// The cluster that was bootstrapped with it. One that was restored with it has another id.
     pub cluster: ClusterId,
     /// The key.
     pub key: Share,

@@ -52,7 +52,7 @@ pub struct Credentials {
     pub master: MasterId,
     /// Its name.
     pub name: String,
-    /// Where it is reached, as it was founded or joined.
+    /// Where it is reached, as it was bootstrapped or joined.
     pub endpoints: Endpoints,
     /// Region label.
     pub region: String,
@@ -78,7 +78,7 @@ pub struct Credentials {
     pub ring: Arc<Keyring>,
     /// This master's shares of the CA's key.
     pub shares: Arc<Keyring>,
-    /// The newest directory outside of the truth: as it was when this master was founded or joined, or as it was kept since.
+    /// The newest directory outside of the truth: as it was when this master was bootstrapped or joined, or as it was kept since.
     pub directory: Signed<Directory>,
 }
 

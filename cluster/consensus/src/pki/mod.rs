@@ -8,7 +8,7 @@
 //!
 //! One ed25519 key per master serves both worlds: the X.509 certificate carries the same key as the signed one, and both are
 //! issued by the same CA key. No running master has that key: a majority signs with it ([`crate::ca`]). All of it is in the hands
-//! of [`Authority`], for a moment, while a cluster is founded, restored or recovered.
+//! of [`Authority`], for a moment, while a cluster is bootstrapped, restored or recovered.
 //!
 //! **Validity.** Certificates name no end (RFC 5280, section 4.1.2.5) and a beginning long past, and [`tls`] checks them at a
 //! fixed instant: no clock decides whether two masters may speak. A master is withdrawn by a directory without it, never by
@@ -67,7 +67,7 @@ pub enum PkiError {
     Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 
-/// The cluster CA with all of its secret key, while a cluster is founded, restored or recovered.
+/// The cluster CA with all of its secret key, while a cluster is bootstrapped, restored or recovered.
 #[derive(Debug)]
 pub struct Authority {
     cluster: ClusterId,

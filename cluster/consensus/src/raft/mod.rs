@@ -23,7 +23,7 @@ pub mod meters;
 mod metrics_view;
 pub mod network;
 mod piggyback;
-pub mod refound;
+pub mod force_new_cluster;
 mod restart;
 pub mod runtime;
 pub mod service;

@@ -100,7 +100,7 @@ pub struct MemoryReplica {
 }
 
 impl MemoryReplica {
-    /// So many founded masters, with ids from 1.
+    /// So many bootstrapped masters, with ids from 1.
     pub fn bootstrap(masters: u64) -> Vec<Self> {
         Self::bootstrap_with(masters, Settings::default())
     }

@@ -135,7 +135,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
     (summary, job.master)
 }
 
-/// The directory in place, opened; `None` before the cluster was founded.
+/// The directory in place, opened; `None` before the cluster was bootstrapped.
 pub fn directory_of(state: &Tables) -> Option<Directory> {
     state.directory().and_then(|signed| signed.peek().ok())
 }

@@ -23,7 +23,7 @@ pub enum ArchiveWriteError {
     Files(#[from] RepositoryError),
     /// There is nothing to back up.
     #[error("this master has not caught up with its cluster yet: try again, or ask another one")]
-    Unfounded,
+    NotBootstrapped,
     /// The receiver stopped reading.
     #[error("the archive's receiver has gone away")]
     Unwanted,
@@ -51,7 +51,7 @@ pub fn write(
 ) -> Result<Written, ArchiveWriteError> {
     let (machine, revisions) = (files.truth().group().machine(), Export::begin(files));
     let export = machine.snapshots().export(machine.tables())?;
-    let signed = export.directory().ok_or(ArchiveWriteError::Unfounded)?;
+    let signed = export.directory().ok_or(ArchiveWriteError::NotBootstrapped)?;
     let directory = signed.verify(&credentials.ca).map_err(|error| StoreError::Corrupt {
         what: "the directory of masters in the tables".into(),
         cause: error.to_string(),

@@ -12,13 +12,13 @@
 //!
 //! **It refuses** another master's folder, an archive that is not whole, and the root key of another CA.
 
-use crate::founding::{self, FoundingError};
-use crate::succession::Succession;
+use crate::bootstrap::{self, BootstrapError};
+use crate::new_cluster::NewCluster;
 use saltern_config::Config;
 use saltern_consensus::pki::credentials::{CredentialsError, MASTER_FILE};
 use saltern_consensus::pki::{Authority, PkiError};
 use saltern_consensus::raft::StoredEntry;
-use saltern_consensus::raft::refound::{self, RefoundError};
+use saltern_consensus::raft::force_new_cluster::{self, ForceNewClusterError};
 use saltern_fileserver::salvage::{Losses, Wanted};
 use saltern_fileserver::{Repositories, backup};
 use saltern_repository::RepositoryError;
@@ -115,7 +115,7 @@ pub enum RestoreError {
     },
     /// The folder is another master's, or cannot be written.
     #[error(transparent)]
-    Founding(#[from] FoundingError),
+    Bootstrap(#[from] BootstrapError),
     /// The tables cannot be written.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -124,7 +124,7 @@ pub enum RestoreError {
     Files(#[from] RepositoryError),
     /// The log cannot be written.
     #[error(transparent)]
-    Refound(#[from] RefoundError),
+    ForceNewCluster(#[from] ForceNewClusterError),
     /// A certificate was not made.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -139,8 +139,8 @@ impl RestoreError {
             Self::Archive { .. } | Self::Unreadable { .. } => 65,
             Self::OtherKey { .. } => 77,
             Self::Generation { .. } => 64,
-            Self::Founding(_) => 78,
-            Self::Store(_) | Self::Files(_) | Self::Refound(_) => 74,
+            Self::Bootstrap(_) => 78,
+            Self::Store(_) | Self::Files(_) | Self::ForceNewCluster(_) => 74,
             Self::Pki(_) => 70,
         }
     }
@@ -228,15 +228,15 @@ pub fn restore(
     begin(disk, folder, began)?;
     let state = import(request, Arc::clone(engine), folder)?;
     let files = Wanted::of(&state).gather(folder, &[])?;
-    let succession = succession(config, request, &state, &archive, generation, (entropy, clock))?;
-    let (cluster, master) = (succession.cluster, succession.master);
-    let (credentials, refound) = succession.prepare(config, entropy)?;
+    let new_cluster = new_cluster(config, request, &state, &archive, generation, (entropy, clock))?;
+    let (cluster, master) = (new_cluster.cluster, new_cluster.master);
+    let (credentials, force_new_cluster) = new_cluster.prepare(config, entropy)?;
     let log: Log<StoredEntry> = Log::open(engine.as_ref(), &folder.join(LOG), FlushBy::Thread, Soundness::new())?;
-    refound::begin(&log, &state)?;
-    refound::carry_on(&log, &state, master, &credentials.endpoints.mesh, files.entries(refound))?;
+    force_new_cluster::begin(&log, &state)?;
+    force_new_cluster::carry_on(&log, &state, master, &credentials.endpoints.mesh, files.entries(force_new_cluster))?;
     state.flush()?;
     drop((log, state));
-    founding::prepare(disk, entropy, config, &credentials, None)?;
+    bootstrap::prepare(disk, entropy, config, &credentials, None)?;
     let marker = folder.join(RESTORING_FILE);
     disk.remove(&marker).map_err(|source| RestoreError::File { path: marker, source })?;
     Ok(Restored {
@@ -253,14 +253,14 @@ pub fn restore(
 }
 
 /// What the new cluster is.
-fn succession(
+fn new_cluster(
     config: &Config,
     request: &RestoreRequest,
     state: &Tables,
     archive: &Verified,
     generation: u64,
     (entropy, clock): (&dyn Entropy, &dyn Clock),
-) -> Result<Succession, RestoreError> {
+) -> Result<NewCluster, RestoreError> {
     let cluster = ClusterId::from_bytes(draw(entropy));
     let unreadable = |cause: String| RestoreError::Unreadable { path: request.archive.clone(), cause };
     let held = state.directory().ok_or_else(|| unreadable("it holds no directory of masters".into()))?;
@@ -274,7 +274,7 @@ fn succession(
     let practice = || Share::whole(&Zeroizing::new(draw(entropy)));
     let authority = Authority::new(cluster, request.root_key.clone().unwrap_or_else(practice));
     let sharing = state.ca_custody()?.map_or(1, |held| held.next_number());
-    Ok(Succession {
+    Ok(NewCluster {
         cluster,
         succeeds,
         generation,
@@ -294,9 +294,9 @@ fn succession(
 fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<bool, RestoreError> {
     let marker = folder.join(RESTORING_FILE);
     let began = disk.read(&marker, READ_BYTES as u64).map_err(|source| RestoreError::File { path: marker, source })?;
-    let names = disk.list(folder).map_err(|source| FoundingError::Folder { folder: folder.into(), source })?;
+    let names = disk.list(folder).map_err(|source| BootstrapError::Folder { folder: folder.into(), source })?;
     if began.is_none() || names.iter().any(|name| name == MASTER_FILE) {
-        founding::require_vacant(disk, folder)?;
+        bootstrap::require_vacant(disk, folder)?;
     }
     Ok(began.is_some())
 }
@@ -365,6 +365,6 @@ fn read(
 
 impl From<CredentialsError> for RestoreError {
     fn from(error: CredentialsError) -> Self {
-        Self::Founding(error.into())
+        Self::Bootstrap(error.into())
     }
 }

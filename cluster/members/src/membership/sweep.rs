@@ -64,7 +64,7 @@ struct Look {
 }
 
 impl Look {
-    /// `None` before the cluster was founded.
+    /// `None` before the cluster was bootstrapped.
     fn at(truth: &Truth) -> Result<Option<Self>, String> {
         let Some(signed) = truth.tables().directory() else { return Ok(None) };
         let directory = signed.peek().map_err(|error| error.to_string())?;

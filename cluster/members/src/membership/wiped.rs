@@ -37,9 +37,9 @@ const CAUSE: &str = "the data folder holds this master's credentials and nothing
                      acknowledged";
 
 /// Whether the folder of `credentials` lost what it held; the cause, if so. Asks the cluster only if the folder itself cannot
-/// say, and then waits until a leader answers. `founding`: whether the first command of a new cluster waits here.
-pub async fn look(folder: &Path, credentials: &Credentials, mesh: &Arc<Mesh>, founding: bool) -> Option<String> {
-    if founding || holds_data(folder) || planted::is(Planted::ReusedNodeId) {
+/// say, and then waits until a leader answers. `bootstrap`: whether the first command of a new cluster waits here.
+pub async fn look(folder: &Path, credentials: &Credentials, mesh: &Arc<Mesh>, bootstrap: bool) -> Option<String> {
+    if bootstrap || holds_data(folder) || planted::is(Planted::ReusedNodeId) {
         return None;
     }
     let directory = credentials.directory.verify(&credentials.ca).ok()?.into_inner();

@@ -13,12 +13,12 @@
 
 use super::plan::open;
 use super::{RecoverError, trial};
-use crate::succession::Succession;
+use crate::new_cluster::NewCluster;
 use saltern_config::Config;
 use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::pki::ring::RING_FILE;
 use saltern_consensus::pki::{Authority, Credentials};
-use saltern_consensus::raft::{StoredEntry, refound};
+use saltern_consensus::raft::{StoredEntry, force_new_cluster};
 use saltern_fileserver::salvage::{Losses, Wanted};
 use saltern_store::kv::Engine;
 use saltern_store::view::CertificateAuthority;
@@ -92,7 +92,7 @@ pub fn apply(
         let (held, given) = (ca.public_key.fingerprint(), root_key.public_key().fingerprint());
         return Err(RecoverError::OtherKey { held: held.to_string(), given: given.to_string() });
     }
-    let extent = refound::extent(&stores.log, &stores.state)?;
+    let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
     let alone = extent.voters == BTreeSet::from([credentials.master]);
     let held = credentials.certificate.peek().map_or(0, |certificate| certificate.generation);
     if alone && held >= directory.generation {
@@ -101,7 +101,7 @@ pub fn apply(
     // Alone under an older certificate: an earlier run wrote the log and was interrupted before the credentials.
     let generation = if alone { directory.generation } else { directory.generation + 1 };
     let state_secret = state_secret_of(&root_key, credentials.cluster, generation);
-    let succession = Succession {
+    let new_cluster = NewCluster {
         cluster: credentials.cluster,
         succeeds: directory.succeeds,
         generation,
@@ -116,10 +116,10 @@ pub fn apply(
         secrets,
         now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
     };
-    let (next, proposal) = succession.prepare(config, entropy)?;
+    let (next, proposal) = new_cluster.prepare(config, entropy)?;
     let files = files.gather(&config.data_dir, copies)?;
     if !alone {
-        refound::carry_on(&stores.log, &stores.state, next.master, &next.endpoints.mesh, files.entries(proposal))?;
+        force_new_cluster::carry_on(&stores.log, &stores.state, next.master, &next.endpoints.mesh, files.entries(proposal))?;
     }
     drop(stores);
     // Without the secrets of rotations that were cut short: the lost masters hold them too, and the next rotation would take one.

@@ -23,7 +23,7 @@ pub use plan::{Plan, Report, report};
 
 use saltern_consensus::pki::PkiError;
 use saltern_consensus::pki::credentials::CredentialsError;
-use saltern_consensus::raft::refound::RefoundError;
+use saltern_consensus::raft::force_new_cluster::ForceNewClusterError;
 use saltern_store::StoreError;
 use saltern_wire::ClusterId;
 use std::path::PathBuf;
@@ -50,11 +50,11 @@ pub enum RecoverError {
     Files(#[from] saltern_repository::RepositoryError),
     /// The log cannot be read or carried on.
     #[error(transparent)]
-    Refound(#[from] RefoundError),
+    ForceNewCluster(#[from] ForceNewClusterError),
     /// The CA does not open, or a certificate was not made.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The truth on this disk was never founded.
+    /// The truth on this disk was never bootstrapped.
     #[error("this master holds no truth yet (it never caught up): choose another survivor")]
     Empty,
     /// Not the cluster that the operator means.
@@ -103,11 +103,11 @@ impl RecoverError {
         match self {
             Self::OtherCluster { .. } | Self::Alone | Self::Report { .. } => 64,
             Self::Quarantined { .. } | Self::Empty | Self::Store(StoreError::Corrupt { .. }) => 65,
-            Self::Refound(RefoundError::Store(_) | RefoundError::Unreadable { .. }) => 65,
+            Self::ForceNewCluster(ForceNewClusterError::Store(_) | ForceNewClusterError::Unreadable { .. }) => 65,
             Self::Pki(_) => 70,
             Self::OtherKey { .. } => 77,
             Self::Store(StoreError::Locked { .. }) => 75,
-            Self::Store(_) | Self::Files(_) | Self::File { .. } | Self::Refound(RefoundError::Write(_)) => 74,
+            Self::Store(_) | Self::Files(_) | Self::File { .. } | Self::ForceNewCluster(ForceNewClusterError::Write(_)) => 74,
             Self::Credentials(_) => 78,
         }
     }

@@ -7,7 +7,7 @@ use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::Quarantine;
 use saltern_consensus::raft::StoredEntry;
-use saltern_consensus::raft::refound::{self, Extent};
+use saltern_consensus::raft::force_new_cluster::{self, Extent};
 use saltern_fileserver::salvage::{self, Wanted};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, Stores};
@@ -51,7 +51,7 @@ pub struct Report {
 /// Looks at the disk of a master that does not run.
 pub fn report(config: &Config, engine: &Arc<dyn Engine>, disk: &dyn Disk) -> Result<Report, RecoverError> {
     let (credentials, stores) = open(config, engine, disk)?;
-    let extent = refound::extent(&stores.log, &stores.state)?;
+    let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
     let directory = credentials.directory.verify(&credentials.ca).map(saltern_wire::crypto::Verified::into_inner);
     let mut known = directory.ok();
     if let Some(held) = stores.state.directory().and_then(|signed| signed.peek().ok())

@@ -1,7 +1,7 @@
 //! What the truth of a survivor will be once every entry of its log is applied, tried on a copy.
 
 use super::RecoverError;
-use saltern_consensus::raft::{StoredEntry, refound};
+use saltern_consensus::raft::{StoredEntry, force_new_cluster};
 use saltern_store::archive::scratch;
 use saltern_store::kv::Engine;
 use saltern_store::{Stores, Tables};
@@ -20,7 +20,7 @@ pub(super) fn read<T>(
 ) -> Result<T, RecoverError> {
     let dir = data_dir.join(SCRATCH);
     let copy = scratch(Arc::clone(engine), &stores.state, &dir)?;
-    refound::replay(&stores.log, &copy)?;
+    force_new_cluster::replay(&stores.log, &copy)?;
     let found = read(&copy);
     drop(copy);
     engine.remove(&dir)?;

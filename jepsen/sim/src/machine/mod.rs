@@ -27,7 +27,7 @@ use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::truth::Truth;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Repositories;
-use saltern_members::founding::{self, FoundingError};
+use saltern_members::bootstrap::{self, BootstrapError};
 use saltern_minion::executor::Work;
 use saltern_minion::modules::{Context, Invocation};
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
@@ -196,15 +196,15 @@ impl Master {
         })
     }
 
-    /// Makes this machine the founder of a cluster, as `saltern-master init` does.
+    /// Makes this machine the first master of a cluster, as `saltern-master init` does.
     pub fn bootstrap(&self) -> Result<Fingerprint, String> {
         let entropy = SimEntropy::new(self.common.seed, self.host.number(), u64::MAX);
         let mut config = self.config.clone();
         config.api_token_file = config.data_dir.join("api.token");
-        let founded =
-            founding::init(&config, RootKey::draw(&entropy), &self.disk, &entropy, &SimClock::new(self.wall.clone()))
+        let bootstrapped =
+            bootstrap::init(&config, RootKey::draw(&entropy), &self.disk, &entropy, &SimClock::new(self.wall.clone()))
                 .map_err(|error| error.to_string())?;
-        Ok(founded.ca_fingerprint)
+        Ok(bootstrapped.ca_fingerprint)
     }
 
     /// The process is gone, and its runtime with it: now what was not synced goes, too, but for what `keep` says of it.
@@ -224,13 +224,13 @@ impl Master {
 
     /// What it asks the others for when it has lost its data, as `saltern-master rejoin` does.
     pub fn rejoin(&self, gone: MasterId, identity: &Identity) -> Ask {
-        let joiner = founding::joiner(&self.config, identity, self.level.get());
+        let joiner = bootstrap::joiner(&self.config, identity, self.level.get());
         Ask::Rejoin { gone, rejoin: Box::new(RejoinRequest::new(gone, joiner, identity)) }
     }
 
     /// What it asks the others for when it is new and has a token, as `saltern-master join` does.
     pub fn join(&self, identity: &Identity, secret: JoinSecret, request: RequestId) -> Ask {
-        let joiner = founding::joiner(&self.config, identity, self.level.get());
+        let joiner = bootstrap::joiner(&self.config, identity, self.level.get());
         Ask::Join { join: Box::new(JoinRequest::new(secret, joiner, identity)), request }
     }
 
@@ -238,7 +238,7 @@ impl Master {
     pub fn come_back(&self, fresh: Fresh) -> Result<(), String> {
         let text = |error: &dyn fmt::Display| error.to_string();
         let pinned = self.credentials().map_err(|error| text(&error))?.ca.fingerprint();
-        let credentials = founding::accept(&self.config, *fresh.identity, *fresh.grant, pinned)?;
+        let credentials = bootstrap::accept(&self.config, *fresh.identity, *fresh.grant, pinned)?;
         self.wipe().map_err(|error| text(&error))?;
         if fresh.joins {
             self.disk.format();
@@ -327,15 +327,15 @@ impl Master {
             drill: None,
             level: self.level.get(),
         };
-        let founding = self.bootstrap_proposal()?;
-        let node = match Node::start(node_config, edges, credentials, founding).await {
+        let bootstrap = self.bootstrap_proposal()?;
+        let node = match Node::start(node_config, edges, credentials, bootstrap).await {
             Ok(node) => Rc::new(node),
             Err(error) => {
                 let fate = error.corruption().map_or_else(|| Fate::Failed(error.to_string()), Fate::Corrupt);
                 return self.end(fate).await;
             }
         };
-        founding::settle(&self.disk, &self.config.data_dir)?;
+        bootstrap::settle(&self.disk, &self.config.data_dir)?;
         let requests = Rc::new(Requests::default());
         *self.open.borrow_mut() = Some((Rc::clone(&requests), node.truth.clone()));
         *self.sessions.borrow_mut() = Some(node.sessions.clone());
@@ -349,13 +349,13 @@ impl Master {
         }
     }
 
-    /// What is left to do of a cluster's beginning. Its founder may be older than this build, and so may its cluster.
-    fn bootstrap_proposal(&self) -> Result<Option<Proposal>, FoundingError> {
-        let mut founding = founding::pending(&self.disk, &self.config.data_dir)?;
-        if let Some(Proposal { command: Command::Master(MasterCommand::Bootstrap { level, .. }), .. }) = &mut founding {
+    /// What is left to do of a cluster's beginning. Its first master may be older than this build, and so may its cluster.
+    fn bootstrap_proposal(&self) -> Result<Option<Proposal>, BootstrapError> {
+        let mut bootstrap = bootstrap::pending(&self.disk, &self.config.data_dir)?;
+        if let Some(Proposal { command: Command::Master(MasterCommand::Bootstrap { level, .. }), .. }) = &mut bootstrap {
             *level = self.common.shape.level;
         }
-        Ok(founding)
+        Ok(bootstrap)
     }
 
     /// The end of the process; the world crashes the machine after the current step.

@@ -32,7 +32,7 @@ use crate::world::trigger::Trigger;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_consensus::raft::runtime::seed_elections;
-use saltern_members::founding;
+use saltern_members::bootstrap;
 use saltern_wire::crypto::Identity;
 use saltern_wire::master::{MasterState, VOTERS_MAX};
 use saltern_wire::testing::planted::{self, Planted};
@@ -418,7 +418,7 @@ impl World {
         self.need("the return of every master", is_whole)
     }
 
-    /// Founds the cluster, has the other masters join, and waits until every minion is accepted and attached.
+    /// Bootstraps the cluster, has the other masters join, and waits until every minion is accepted and attached.
     fn form(&mut self) -> Result<(), RunError> {
         self.begin("forming");
         self.need("the first master's start", |world| world.masters[0].open.borrow().is_some())?;
@@ -483,7 +483,7 @@ impl World {
         };
         let pinned = truth.tables().ca().map(|ca| ca.public_key.fingerprint());
         let pinned = pinned.ok_or_else(|| setup("the first master knows no CA".into()))?;
-        let credentials = founding::accept(&config, identity, *grant, pinned).map_err(setup)?;
+        let credentials = bootstrap::accept(&config, identity, *grant, pinned).map_err(setup)?;
         let disk = &self.masters[at].disk;
         credentials.store(disk, &config.data_dir).map_err(|error| setup(error.to_string()))
     }

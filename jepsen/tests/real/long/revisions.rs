@@ -16,7 +16,7 @@ const LARGE_BYTES: usize = 12 << 20;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyhow::Result<()> {
     let mut world = World::up(3, 0).await?;
-    let mut revisions = vec![push(&world, 0, "of the founders")?];
+    let mut revisions = vec![push(&world, 0, "of the first masters")?];
     for old in 0..3 {
         let (asked, name) = ((old + 1) % 3, format!("master-{}", old + 1));
         eventually(async || {

@@ -77,7 +77,7 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
         number: 9,
         commitments: Vec::new(),
     };
-    let refound = MasterCommand::ForceNewCluster {
+    let force_new_cluster = MasterCommand::ForceNewCluster {
         cluster: hostile.cluster,
         ca_certificate_pem: String::new(),
         secret_check: vec![1],
@@ -85,7 +85,7 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
         level: 1,
         directory: hostile.directory.clone(),
     };
-    for command in [Command::Secret(share), Command::Master(refound)] {
+    for command in [Command::Secret(share), Command::Master(force_new_cluster)] {
         let refused = forward(&hostile, command).await?.err().context("it was carried out")?;
         ensure!(refused.to_string().contains("from no other master"), "{refused}");
     }

@@ -77,7 +77,7 @@ async fn root_works_in_a_data_folder_with_the_rights_of_its_owner() -> anyhow::R
 
     // Root key and archive are where only root reaches them.
     for (name, words) in [
-        ("founded", &init[..]),
+        ("bootstrapped", &init[..]),
         ("restored", &["restore", &archive, &held[0], &held[1], &held[2], &held[3]]),
         ("restored", &["recover", "plan"]),
         ("practice", &["restore", &archive, "--practice"]),
@@ -90,8 +90,8 @@ async fn root_works_in_a_data_folder_with_the_rights_of_its_owner() -> anyhow::R
     ensure!(std::fs::metadata(&new_key)?.uid() == 0, "the root key is not the master's");
 
     // The storage engine follows a link to a folder.
-    symlink(&victim, home.join("founded/log"))?;
-    let refused = as_root(&world, &home.join("founded"), &["recover", "plan"])?;
+    symlink(&victim, home.join("bootstrapped/log"))?;
+    let refused = as_root(&world, &home.join("bootstrapped"), &["recover", "plan"])?;
     ensure!(said(&refused).contains("Permission denied"), "{}", said(&refused));
     ensure!(std::fs::read_dir(&victim)?.next().is_none(), "root wrote where a link led");
 

@@ -90,8 +90,8 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
     let (cluster, secret) = (status.cluster.to_string(), world.cluster.fleet.root_key()[3].clone());
     let elsewhere = world.folder.path().join("elsewhere").display().to_string();
     let init = ["init", "--data-dir", &elsewhere, "--root-key", &own, "--passphrase-file", &secret];
-    let founded = master_command(&world, STOLEN, &init)?;
-    ensure!(founded.status.success(), "{}", said(&founded));
+    let bootstrapped = master_command(&world, STOLEN, &init)?;
+    ensure!(bootstrapped.status.success(), "{}", said(&bootstrapped));
     let apply = ["recover", "apply", "--confirm", &cluster, "--data-dir", &folder, "--root-key", &own];
     let refused = master_command(&world, STOLEN, &[&apply[..], &["--passphrase-file", &secret]].concat())?;
     ensure!(refused.status.code() == Some(77) && said(&refused).contains("nothing changed"), "{}", said(&refused));

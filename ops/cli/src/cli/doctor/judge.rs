@@ -314,7 +314,7 @@ fn certificate(master: &Reached) -> Option<Finding> {
     Some(match master.certificate.as_ref()? {
         Err(cause) => {
             let remedy =
-                "it is not a master of this cluster, or was founded anew: saltern cluster remove, then join it again";
+                "it is not a master of this cluster, or was bootstrapped anew: saltern cluster remove, then join it again";
             Finding::error("certificates", name, format!("its certificate is not trusted: {cause}"), remedy)
         }
         Ok(days) if *days < CERTIFICATE_NOTE_DAYS => {

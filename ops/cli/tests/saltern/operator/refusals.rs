@@ -229,8 +229,8 @@ fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
         let mut init = std::process::Command::new(&fleet.binaries().master);
         init.arg("init").arg("--root-key").arg(root_key).args(["--passphrase-file", &secret]);
         init.arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data(api_port));
-        let founded = init.arg(format!("--api-port={api_port}")).output()?;
-        ensure!(founded.status.success(), "{}", super::said(&founded));
+        let bootstrapped = init.arg(format!("--api-port={api_port}")).output()?;
+        ensure!(bootstrapped.status.success(), "{}", super::said(&bootstrapped));
         // Threads that outlived the engine's globals ended one in ten by a signal.
         for _ in 0..15 {
             let ended = run(api_port)?;

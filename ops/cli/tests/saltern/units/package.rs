@@ -145,8 +145,8 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
     let secret = scratch.join("passphrase");
     std::fs::write(&secret, "correct horse battery").expect("written");
     let safe = [scratch.join("root.key"), secret].map(|path| path.display().to_string());
-    let founded = master(0, &["init", "--root-key", &safe[0], "--passphrase-file", &safe[1]]);
-    assert!(founded.status.success(), "{}", said(&founded));
+    let bootstrapped = master(0, &["init", "--root-key", &safe[0], "--passphrase-file", &safe[1]]);
+    assert!(bootstrapped.status.success(), "{}", said(&bootstrapped));
     for entry in std::fs::read_dir(&folder).expect("a folder").flatten() {
         assert_eq!(entry.metadata().expect("metadata").uid(), number, "the owner of {}", entry.path().display());
     }
@@ -212,8 +212,8 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
     let (secret, root_key) = (home.path().join("passphrase"), home.path().join("root.key").display().to_string());
     std::fs::write(&secret, "correct horse battery").expect("written");
     let safe = ["--root-key", &root_key, "--passphrase-file", &secret.display().to_string()];
-    let founded = run(&program, &[&["init", "--id", "m1", "--data-dir", &data], &safe[..]].concat());
-    assert!(founded.status.success(), "{}", said(&founded));
+    let bootstrapped = run(&program, &[&["init", "--id", "m1", "--data-dir", &data], &safe[..]].concat());
+    assert!(bootstrapped.status.success(), "{}", said(&bootstrapped));
 }
 
 /// The container is made of what the packages are made of.

@@ -1,8 +1,8 @@
-//! How a master comes to be: the first one founds a cluster, every other one joins with a token, and one that lost its data
+//! How a master comes to be: the first one bootstraps a cluster, every other one joins with a token, and one that lost its data
 //! comes back under a fresh id.
 //!
 //! ```text
-//!   init:  identity + CA + state secret ─▶ the root key, for the safe ─▶ data folder + founding proposal ─▶ `run` proposes it
+//!   init:  identity + CA + state secret ─▶ the root key, for the safe ─▶ data folder + bootstrap proposal ─▶ `run` proposes it
 //!   join:  identity ─ POST /v1/cluster/join at any master in the token ─▶ grant ─ checked against the pinned CA ─▶ data folder
 //!   rejoin: the old certificate, over the mesh, at any other master ─▶ grant ─▶ the old data aside, the new credentials in place
 //! ```
@@ -20,7 +20,7 @@ mod join;
 mod rejoin;
 pub mod token;
 
-pub use init::{Founded, WEIGHT_ORDINARY, init};
+pub use init::{Bootstrapped, WEIGHT_ORDINARY, init};
 pub use join::{JoinError, Joined, accept, join, joiner};
 pub use rejoin::{RejoinError, Rejoined, rejoin};
 
@@ -36,8 +36,8 @@ use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-/// The founding proposal, from `init` until the truth holds it.
-pub const FOUNDING_FILE: &str = "founding.bin";
+/// The bootstrap proposal, from `init` until the truth holds it.
+pub const BOOTSTRAP_FILE: &str = "founding.bin";
 
 /// What a [`Disk`] may leave of a write that a crash cut short ends in this.
 const TEMPORARY_SUFFIX: &str = "~";
@@ -47,7 +47,7 @@ const TOKEN_FILE_BYTES_MAX: u64 = 1024;
 
 /// Why a data folder was not prepared. Nothing of it stays behind.
 #[derive(Debug, thiserror::Error)]
-pub enum FoundingError {
+pub enum BootstrapError {
     /// There is something in the folder already.
     #[error("{folder} is not empty ({found}): choose another data_dir, or move what is there away")]
     Occupied {
@@ -68,7 +68,7 @@ pub enum FoundingError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The root key was not written.
-    #[error("{path}: {cause}; nothing was founded")]
+    #[error("{path}: {cause}; nothing was bootstrapped")]
     RootKey {
         /// The file for it.
         path: PathBuf,
@@ -80,8 +80,8 @@ pub enum FoundingError {
     Pki(#[from] PkiError),
 }
 
-impl FoundingError {
-    /// Returns whether a full disk or an exhausted quota prevented the founding.
+impl BootstrapError {
+    /// Returns whether a full disk or an exhausted quota prevented the bootstrap.
     pub fn is_disk_full(&self) -> bool {
         match self {
             Self::Folder { source, .. } | Self::Credentials(CredentialsError::Io { source, .. }) => {
@@ -94,20 +94,20 @@ impl FoundingError {
     }
 }
 
-/// The founding proposal that `init` left for the first `run`, if there is one.
-pub fn pending(disk: &dyn Disk, folder: &Path) -> Result<Option<Proposal>, FoundingError> {
-    let path = folder.join(FOUNDING_FILE);
+/// The bootstrap proposal that `init` left for the first `run`, if there is one.
+pub fn pending(disk: &dyn Disk, folder: &Path) -> Result<Option<Proposal>, BootstrapError> {
+    let path = folder.join(BOOTSTRAP_FILE);
     let read = disk.read(&path, LOG_ENTRY_BYTES_MAX as u64);
-    let Some(bytes) = read.map_err(|source| FoundingError::Folder { folder: folder.into(), source })? else {
+    let Some(bytes) = read.map_err(|source| BootstrapError::Folder { folder: folder.into(), source })? else {
         return Ok(None);
     };
     let malformed = |error: saltern_wire::CodecError| CredentialsError::Malformed { path, cause: error.to_string() };
     Ok(Some(saltern_wire::decode(&bytes).map_err(malformed)?))
 }
 
-/// Forgets the founding proposal, once the truth holds it.
-pub fn settle(disk: &dyn Disk, folder: &Path) -> Result<(), FoundingError> {
-    disk.remove(&folder.join(FOUNDING_FILE)).map_err(|source| FoundingError::Folder { folder: folder.into(), source })
+/// Forgets the bootstrap proposal, once the truth holds it.
+pub fn settle(disk: &dyn Disk, folder: &Path) -> Result<(), BootstrapError> {
+    disk.remove(&folder.join(BOOTSTRAP_FILE)).map_err(|source| BootstrapError::Folder { folder: folder.into(), source })
 }
 
 /// Reads the API's bearer token. `None` if there is no file, or nothing in it.
@@ -120,9 +120,9 @@ pub fn api_token(disk: &dyn Disk, path: &Path) -> std::io::Result<Option<Zeroizi
 }
 
 /// Refuses a folder that holds anything but the remains of an `init` or `join` that never finished.
-pub fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<(), FoundingError> {
-    let occupied = |found: String| Err(FoundingError::Occupied { folder: folder.into(), found });
-    let unusable = |source| FoundingError::Folder { folder: folder.into(), source };
+pub fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<(), BootstrapError> {
+    let occupied = |found: String| Err(BootstrapError::Occupied { folder: folder.into(), found });
+    let unusable = |source| BootstrapError::Folder { folder: folder.into(), source };
     if disk.list(folder).map_err(unusable)?.iter().any(|name| name == MASTER_FILE) {
         return occupied(MASTER_FILE.into());
     }
@@ -135,7 +135,7 @@ pub fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<(), FoundingErro
     for entry in entries {
         let name = entry.map_err(unusable)?.file_name().to_string_lossy().into_owned();
         let remains = credentials::FILES.contains(&name.as_str())
-            || name == FOUNDING_FILE
+            || name == BOOTSTRAP_FILE
             || name == "api.token"
             || name == settings::APPLIED_FILE
             || name == RING_FILE
@@ -154,14 +154,14 @@ pub(crate) fn prepare(
     entropy: &dyn Entropy,
     config: &Config,
     credentials: &Credentials,
-    founding: Option<&Proposal>,
-) -> Result<(), FoundingError> {
+    bootstrap: Option<&Proposal>,
+) -> Result<(), BootstrapError> {
     let folder = config.data_dir.as_path();
     let api_token_file = config.api_token_file.as_path();
     let existed = folder.exists();
     let mut written: Vec<PathBuf> = Vec::new();
     let outcome = (|| {
-        let unusable = |source| FoundingError::Folder { folder: folder.into(), source };
+        let unusable = |source| BootstrapError::Folder { folder: folder.into(), source };
         disk.make_folder(folder).map_err(unusable)?;
         // An operator's own token, placed beforehand, is kept.
         if api_token(disk, api_token_file).map_err(unusable)?.is_none() {
@@ -169,8 +169,8 @@ pub(crate) fn prepare(
             let token = Zeroizing::new(format!("{}\n", hex::encode(draw::<32>(entropy))));
             disk.replace(api_token_file, token.as_bytes()).map_err(unusable)?;
         }
-        if let Some(proposal) = founding {
-            let path = folder.join(FOUNDING_FILE);
+        if let Some(proposal) = bootstrap {
+            let path = folder.join(BOOTSTRAP_FILE);
             written.push(path.clone());
             disk.replace(&path, &saltern_wire::encode(proposal)).map_err(unusable)?;
         }

@@ -317,7 +317,7 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
 
 /// The newest directory, as it is signed and as it reads.
 fn signed_directory(replica: &dyn Replica) -> Result<(Signed<Directory>, Directory), ApiError> {
-    let signed = replica.tables().directory().ok_or_else(unfounded)?;
+    let signed = replica.tables().directory().ok_or_else(not_bootstrapped)?;
     let malformed = |error| ApiError::new(ApiErrorCode::Internal, format!("the directory: {error}"));
     let read = signed.peek().map_err(malformed)?;
     Ok((signed, read))
@@ -330,12 +330,12 @@ fn directory(replica: &dyn Replica) -> Result<Directory, ApiError> {
 
 /// The state secret in force.
 fn state_secret(replica: &dyn Replica, credentials: &Credentials) -> Result<Zeroizing<[u8; 32]>, ApiError> {
-    let Some(ca) = replica.tables().ca() else { return Err(unfounded()) };
+    let Some(ca) = replica.tables().ca() else { return Err(not_bootstrapped()) };
     let message = "this master has not been given the newest state secret yet: try again, or ask another one";
     credentials.ring.in_force(&ca).ok_or_else(|| ApiError::new(ApiErrorCode::Busy, message))
 }
 
-fn unfounded() -> ApiError {
+fn not_bootstrapped() -> ApiError {
     ApiError::new(
         ApiErrorCode::NoQuorum,
         "this master has not caught up with its cluster yet: try again, or ask another one",

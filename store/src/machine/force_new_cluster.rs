@@ -32,7 +32,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, directory: &
     if cluster != ca.cluster && !next.succeeds.contains(&ca.cluster) {
         return Err(CommandError::Invalid(format!("the directory does not say that it succeeds {}", ca.cluster)).into());
     }
-    let [founder] = next.masters.as_slice() else {
+    let [first_master] = next.masters.as_slice() else {
         return Err(CommandError::Invalid(format!("the directory has {} masters, not one", next.masters.len())).into());
     };
     cancel_jobs(tx)?;
@@ -46,16 +46,16 @@ pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, directory: &
         master::delete(&mut tx.over, id);
     }
     let row = MasterRow {
-        name: founder.name.clone(),
-        public_key: founder.public_key,
+        name: first_master.name.clone(),
+        public_key: first_master.public_key,
         joined: tx.time,
         replaces: None,
         token: None,
     };
-    master::put(&mut tx.over, founder.id, &row);
-    let next_id = tx.index.next_master.max(founder.id.0.saturating_add(1)).saturating_add(IDS_SKIPPED);
+    master::put(&mut tx.over, first_master.id, &row);
+    let next_id = tx.index.next_master.max(first_master.id.0.saturating_add(1)).saturating_add(IDS_SKIPPED);
     masters::put_next_master(tx, next_id);
-    super::secret::hold_alone(tx, founder.id, ca.public_key)?;
+    super::secret::hold_alone(tx, first_master.id, ca.public_key)?;
     super::secret::forget_drawn(tx)?;
     let row = CaRow { cluster, ..ca };
     meta::put_ca(&mut tx.over, &row);

@@ -1,7 +1,7 @@
 //! `saltern-master join`: asks the masters in the token, one after the other, for a certificate and the state secret.
 
 use super::token::{self, TokenError};
-use super::{FoundingError, prepare, require_vacant};
+use super::{BootstrapError, prepare, require_vacant};
 use crate::http::post_json;
 use saltern_config::Config;
 use saltern_consensus::pki::{Credentials, PkiError, certificate_from_pem, tls};
@@ -32,7 +32,7 @@ pub enum JoinError {
     Token(#[from] TokenError),
     /// The data folder cannot be used.
     #[error(transparent)]
-    Founding(#[from] FoundingError),
+    Bootstrap(#[from] BootstrapError),
     /// TLS cannot be set up.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -66,7 +66,7 @@ impl JoinError {
             Self::Unreached(_) => 69,
             Self::Refused { failure, .. } => failure.code.exit_code(),
             Self::Grant { .. } | Self::Pki(_) => 70,
-            Self::Founding(_) => 78,
+            Self::Bootstrap(_) => 78,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster is founded once in a folder, joined by machines that hold a token, and neither leaves anything behind when it fails.
+//! A cluster is bootstrapped once in a folder, joined by machines that hold a token, and neither leaves anything behind when it fails.
 
 use super::*;
 use saltern_config::{Config, MasterKeys};
@@ -22,7 +22,7 @@ fn config(data_dir: &Path) -> Config {
     Config::from_keys(keys, "m1").expect("a configuration")
 }
 
-fn bootstrap_in(data_dir: &Path) -> Result<Founded, FoundingError> {
+fn bootstrap_in(data_dir: &Path) -> Result<Bootstrapped, BootstrapError> {
     init(&config(data_dir), RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new())
 }
 
@@ -38,11 +38,11 @@ fn names(folder: &Path) -> Vec<String> {
 fn init_makes_a_folder_that_run_can_start_from() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join("master");
-    let founded = bootstrap_in(&folder).expect("founded");
+    let bootstrapped = bootstrap_in(&folder).expect("bootstrapped");
     let credentials = Credentials::load(&SystemDisk, &folder).expect("loaded");
-    assert_eq!((credentials.cluster, credentials.master), (founded.cluster, MasterId(1)));
-    assert_eq!(credentials.ca_fingerprint(), founded.ca_fingerprint);
-    assert!(founded.to_string().contains(&founded.ca_fingerprint.to_string()));
+    assert_eq!((credentials.cluster, credentials.master), (bootstrapped.cluster, MasterId(1)));
+    assert_eq!(credentials.ca_fingerprint(), bootstrapped.ca_fingerprint);
+    assert!(bootstrapped.to_string().contains(&bootstrapped.ca_fingerprint.to_string()));
     for name in names(&folder) {
         let mode = std::fs::metadata(folder.join(&name)).expect("metadata").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
@@ -53,13 +53,13 @@ fn init_makes_a_folder_that_run_can_start_from() {
 
     let proposal = pending(&SystemDisk, &folder).expect("read").expect("pending");
     let Command::Master(MasterCommand::Bootstrap { ca, secret_check, directory, settings, .. }) = proposal.command else {
-        panic!("the first command founds the cluster")
+        panic!("the first command bootstraps the cluster")
     };
     assert!(settings.auto_accept, "the configuration seeds the settings");
     let authority =
         saltern_store::view::CertificateAuthority { public_key: ca, secret_check, certificate_pem: "".into() };
     assert_eq!(credentials.ring.in_force(&authority), Some(credentials.state_secret.clone()));
-    let (_, whole) = credentials.shares.newest().expect("the founder holds all of the CA's key");
+    let (_, whole) = credentials.shares.newest().expect("the first master holds all of the CA's key");
     assert_eq!(Share::from_bytes(&whole).expect("a share").public_key(), ca);
     let directory = directory.verify(&ca).expect("signed");
     let states: Vec<_> = directory.masters.iter().map(|master| (master.id, master.state)).collect();
@@ -73,16 +73,16 @@ fn init_makes_a_folder_that_run_can_start_from() {
 fn init_refuses_a_folder_with_anything_in_it() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join("master");
-    bootstrap_in(&folder).expect("founded");
+    bootstrap_in(&folder).expect("bootstrapped");
     let before = names(&folder);
-    let again = bootstrap_in(&folder).expect_err("founded twice").to_string();
+    let again = bootstrap_in(&folder).expect_err("bootstrapped twice").to_string();
     assert!(again.contains("master.json") && again.contains("data_dir"), "{again}");
     assert_eq!(names(&folder), before);
 
     let other = home.path().join("other");
     std::fs::create_dir_all(other.join("log")).expect("made");
     let error = bootstrap_in(&other).expect_err("something is there");
-    assert!(matches!(&error, FoundingError::Occupied { found, .. } if found == "log"), "{error}");
+    assert!(matches!(&error, BootstrapError::Occupied { found, .. } if found == "log"), "{error}");
     assert_eq!(names(&other), ["log"]);
 }
 
@@ -90,12 +90,12 @@ fn init_refuses_a_folder_with_anything_in_it() {
 fn what_an_interrupted_init_left_does_not_stand_in_the_way() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join("master");
-    bootstrap_in(&folder).expect("founded");
+    bootstrap_in(&folder).expect("bootstrapped");
     std::fs::remove_file(folder.join("master.json")).expect("the last file was not written");
     std::fs::write(folder.join("tls.pem.tmp~"), "torn").expect("a torn write");
-    let founded = bootstrap_in(&folder).expect("founded again");
+    let bootstrapped = bootstrap_in(&folder).expect("bootstrapped again");
     let credentials = Credentials::load(&SystemDisk, &folder).expect("whole");
-    assert_eq!(credentials.cluster, founded.cluster);
+    assert_eq!(credentials.cluster, bootstrapped.cluster);
     assert!(pending(&SystemDisk, &folder).expect("read").is_some());
 }
 
@@ -111,8 +111,8 @@ fn a_folder_that_cannot_be_made_leaves_no_trace() {
     let folder = home.path().join("master");
     let mut config = config(&folder);
     config.api_token_file = home.path().join("file/token");
-    let founded = init(&config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new());
-    let error = founded.expect_err("no token file").to_string();
+    let bootstrapped = init(&config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new());
+    let error = bootstrapped.expect_err("no token file").to_string();
     assert!(error.contains("file/token"), "{error}");
     assert_eq!(names(home.path()), ["file"]);
 }
@@ -183,7 +183,7 @@ async fn a_join_that_reaches_no_master_leaves_no_trace() {
 #[tokio::test]
 async fn a_join_believes_no_master_under_another_ca() {
     let home = tempfile::tempdir().expect("a folder");
-    bootstrap_in(&home.path().join("stranger")).expect("founded");
+    bootstrap_in(&home.path().join("stranger")).expect("bootstrapped");
     let stranger = Credentials::load(&SystemDisk, &home.path().join("stranger")).expect("loaded");
     let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(
         saltern_consensus::pki::tls::api_server(&stranger).expect("a server"),

@@ -1,6 +1,6 @@
 //! `saltern-master init`: makes a cluster out of nothing, on this machine's disk only.
 
-use super::FoundingError;
+use super::BootstrapError;
 use saltern_config::Config;
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::pki::ring::{Keyring, check_of};
@@ -15,24 +15,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// The founder's id. Ids rise from here and are never reused.
-pub const FOUNDER: MasterId = MasterId(1);
+/// The first master's id. Ids rise from here and are never reused.
+pub const FIRST_MASTER: MasterId = MasterId(1);
 
 /// The share of minions of an ordinary master.
 pub const WEIGHT_ORDINARY: u32 = 100;
 
-/// The number under which the founder holds all of the CA's key.
+/// The number under which the first master holds all of the CA's key.
 const SHARING_FIRST: u64 = 1;
 
 /// The generation of a new cluster. It rises on restore and recovery.
 const GENERATION_FIRST: u64 = 1;
 
-/// What was founded. Its `Display` is what the operator reads.
+/// What was bootstrapped. Its `Display` is what the operator reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Founded {
+pub struct Bootstrapped {
     /// Which cluster.
     pub cluster: ClusterId,
-    /// The founder's name.
+    /// The first master's name.
     pub name: String,
     /// What minions pin.
     pub ca_fingerprint: Fingerprint,
@@ -42,10 +42,10 @@ pub struct Founded {
     pub api_token_file: PathBuf,
 }
 
-impl fmt::Display for Founded {
+impl fmt::Display for Bootstrapped {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "cluster         {}", self.cluster)?;
-        writeln!(f, "master          {} ({})", self.name, FOUNDER)?;
+        writeln!(f, "master          {} ({})", self.name, FIRST_MASTER)?;
         writeln!(f, "CA fingerprint  {}", self.ca_fingerprint)?;
         writeln!(f, "data folder     {}", self.data_dir.display())?;
         writeln!(f, "API token       {}", self.api_token_file.display())?;
@@ -60,7 +60,7 @@ impl fmt::Display for Founded {
     }
 }
 
-/// Makes the cluster's secrets and the founder's data folder, with the proposal that the first `run` carries into the log. The caller
+/// Makes the cluster's secrets and the first master's data folder, with the proposal that the first `run` carries into the log. The caller
 /// has put `root_key` into the safe.
 pub fn init(
     config: &Config,
@@ -68,7 +68,7 @@ pub fn init(
     disk: &dyn Disk,
     entropy: &dyn Entropy,
     clock: &dyn Clock,
-) -> Result<Founded, FoundingError> {
+) -> Result<Bootstrapped, BootstrapError> {
     super::require_vacant(disk, &config.data_dir)?;
     let cluster = root_key.cluster;
     let authority = Authority::new(cluster, root_key.key);
@@ -76,9 +76,9 @@ pub fn init(
     let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));
     let public_key = identity.public_key();
     let endpoints = config.endpoints();
-    let certificate = authority.certify(FOUNDER, &config.id, public_key, GENERATION_FIRST);
+    let certificate = authority.certify(FIRST_MASTER, &config.id, public_key, GENERATION_FIRST);
     let record = MasterRecord {
-        id: FOUNDER,
+        id: FIRST_MASTER,
         name: config.id.clone(),
         state: MasterState::Active,
         endpoints: endpoints.clone(),
@@ -98,8 +98,8 @@ pub fn init(
         retired: Vec::new(),
     });
     let ca_certificate_pem = authority.certificate_pem()?;
-    let tls_certificate_pem = authority.tls_certificate_pem(FOUNDER, &public_key, &endpoints)?;
-    let found = MasterCommand::Bootstrap {
+    let tls_certificate_pem = authority.tls_certificate_pem(FIRST_MASTER, &public_key, &endpoints)?;
+    let bootstrap = MasterCommand::Bootstrap {
         cluster,
         ca: authority.public_key(),
         secret_check: check_of(&state_secret, entropy),
@@ -110,14 +110,14 @@ pub fn init(
     };
     let proposal = Proposal {
         request: Some(RequestId::from_bytes(draw(entropy))),
-        by: FOUNDER,
+        by: FIRST_MASTER,
         stamp: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
-        command: Command::Master(found),
+        command: Command::Master(bootstrap),
         actor: None,
     };
     let credentials = Credentials {
         cluster,
-        master: FOUNDER,
+        master: FIRST_MASTER,
         name: config.id.clone(),
         endpoints,
         region: config.region.clone(),
@@ -135,7 +135,7 @@ pub fn init(
         directory,
     };
     super::prepare(disk, entropy, config, &credentials, Some(&proposal))?;
-    Ok(Founded {
+    Ok(Bootstrapped {
         cluster,
         name: config.id.clone(),
         ca_fingerprint: authority.public_key().fingerprint(),

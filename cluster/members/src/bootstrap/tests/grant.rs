@@ -1,7 +1,7 @@
-//! Joining for real: a founded master that serves its port with TLS, a machine that brings a token, a truth that decides.
+//! Joining for real: a bootstrapped master that serves its port with TLS, a machine that brings a token, a truth that decides.
 
 use super::{config, names};
-use crate::founding::{self, JoinError, Joined, grant, init, join, pending, token};
+use crate::bootstrap::{self, JoinError, Joined, grant, init, join, pending, token};
 use axum::extract::State as Shared;
 use axum::http::StatusCode;
 use axum::routing::post;
@@ -39,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// A cluster of one master without Raft: every proposal is applied at once.
-pub(super) struct Founder {
+pub(super) struct FirstMaster {
     pub(super) state: Arc<Tables>,
     pub(super) credentials: Credentials,
     next: Mutex<u64>,
@@ -48,8 +48,8 @@ pub(super) struct Founder {
     effects: broadcast::Sender<Arc<AppliedEntry>>,
 }
 
-impl Founder {
-    /// Founded in `folder`, whose founding proposal is applied.
+impl FirstMaster {
+    /// Bootstrapped in `folder`, whose bootstrap proposal is applied.
     pub(super) fn new(folder: &Path) -> Arc<Self> {
         Self::of(&config(folder))
     }
@@ -57,8 +57,8 @@ impl Founder {
     /// The same, with a configuration.
     pub(super) fn of(config: &Config) -> Arc<Self> {
         let folder = &config.data_dir;
-        init(config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new()).expect("founded");
-        let founder = Self {
+        init(config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new()).expect("bootstrapped");
+        let first_master = Self {
             state: Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
                 .expect("an empty disk"),
             credentials: Credentials::load(&SystemDisk, folder).expect("loaded"),
@@ -67,8 +67,8 @@ impl Founder {
             effects: broadcast::Sender::new(16),
         };
         let proposal = pending(&SystemDisk, folder).expect("read").expect("there");
-        founder.apply(proposal).applied.expect("a fresh truth");
-        Arc::new(founder)
+        first_master.apply(proposal).applied.expect("a fresh truth");
+        Arc::new(first_master)
     }
 
     fn apply(&self, proposal: Proposal) -> Committed {
@@ -81,13 +81,13 @@ impl Founder {
     }
 
     pub(super) fn directory(&self) -> Directory {
-        let signed = self.state.directory().expect("founded");
+        let signed = self.state.directory().expect("bootstrapped");
         signed.verify(&self.credentials.ca).expect("signed by the CA").into_inner()
     }
 
     /// The only master of a cluster has all of the CA's key.
     fn ca_key(&self) -> Share {
-        let (_, whole) = self.credentials.shares.newest().expect("the founder holds it");
+        let (_, whole) = self.credentials.shares.newest().expect("the first master holds it");
         Share::from_bytes(&whole).expect("a share")
     }
 
@@ -110,7 +110,7 @@ impl Founder {
 }
 
 #[async_trait::async_trait]
-impl Replica for Founder {
+impl Replica for FirstMaster {
     fn id(&self) -> MasterId {
         self.credentials.master
     }
@@ -153,26 +153,26 @@ type Granted = Result<Json<Answer<JoinGrant>>, (StatusCode, Json<ApiErrorBody>)>
 
 /// What `/v1/cluster/join` does, without the rest of a master.
 async fn answer(
-    Shared(founder): Shared<Arc<Founder>>,
+    Shared(first_master): Shared<Arc<FirstMaster>>,
     headers: axum::http::HeaderMap,
     Json(request): Json<JoinRequest>,
 ) -> Granted {
     let name = headers.get(REQUEST_HEADER).and_then(|text| text.to_str().ok()?.parse().ok()).expect("a name");
     let refused =
         |error: ApiError| (StatusCode::from_u16(error.code.status()).expect("a status"), Json(ApiErrorBody { error }));
-    let applicant = grant::examine_join(&*founder, &request).await.map_err(refused)?;
+    let applicant = grant::examine_join(&*first_master, &request).await.map_err(refused)?;
     let (value, revision) =
-        grant::issue(&*founder, &founder.credentials, &applicant, Some(name)).await.map_err(refused)?;
-    let as_of = founder.state.time();
-    Ok(Json(Answer { revision, as_of, stale_ms: None, master: founder.credentials.name.clone(), value }))
+        grant::issue(&*first_master, &first_master.credentials, &applicant, Some(name)).await.map_err(refused)?;
+    let as_of = first_master.state.time();
+    Ok(Json(Answer { revision, as_of, stale_ms: None, master: first_master.credentials.name.clone(), value }))
 }
 
-/// Serves `founder` until the token is cancelled, and says where.
-pub(super) async fn serve(founder: &Arc<Founder>, tasks: &TaskTracker, stop: &CancellationToken) -> Address {
+/// Serves `first_master` until the token is cancelled, and says where.
+pub(super) async fn serve(first_master: &Arc<FirstMaster>, tasks: &TaskTracker, stop: &CancellationToken) -> Address {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
-    let router = Router::new().route("/v1/cluster/join", post(answer)).with_state(Arc::clone(founder));
-    let config = Arc::new(tls::api_server(&founder.credentials).expect("TLS"));
+    let router = Router::new().route("/v1/cluster/join", post(answer)).with_state(Arc::clone(first_master));
+    let config = Arc::new(tls::api_server(&first_master.credentials).expect("TLS"));
     let acceptor = tokio_rustls::TlsAcceptor::from(config);
     tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -192,22 +192,22 @@ pub(super) async fn join_as(name: &str, home: &Path, token: &str) -> Result<Join
 #[tokio::test]
 async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     let home = tempfile::tempdir().expect("a folder");
-    let founder = Founder::new(&home.path().join("m1"));
+    let first_master = FirstMaster::new(&home.path().join("m1"));
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-    let address = serve(&founder, &tasks, &stop).await;
+    let address = serve(&first_master, &tasks, &stop).await;
     // The first address is dead: the second one answers.
     let addresses = vec![Address::new("127.0.0.1", 1), address];
-    let token = founder.token(2, addresses).await;
+    let token = first_master.token(2, addresses).await;
 
     let joined = join_as("m2", home.path(), &token).await.expect("joined");
-    assert_eq!((joined.cluster, joined.master), (founder.credentials.cluster, MasterId(2)));
+    assert_eq!((joined.cluster, joined.master), (first_master.credentials.cluster, MasterId(2)));
     let credentials = Credentials::load(&SystemDisk, &home.path().join("m2")).expect("a whole folder");
-    assert_eq!(*credentials.state_secret, *founder.credentials.state_secret);
+    assert_eq!(*credentials.state_secret, *first_master.credentials.state_secret);
     assert_eq!(
         names(&home.path().join("m2")),
         ["api.token", "applied-settings.json", "ca.pem", "identity.key", "master.json", "state.secret", "tls.pem"]
     );
-    let directory = founder.directory();
+    let directory = first_master.directory();
     let states: Vec<_> =
         directory.masters.iter().map(|master| (master.id, master.name.as_str(), master.state)).collect();
     assert_eq!(states, [(MasterId(1), "m1", MasterState::Active), (MasterId(2), "m2", MasterState::Joining)]);
@@ -229,22 +229,22 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 #[tokio::test]
 async fn a_join_that_loses_the_race_for_the_directory_builds_it_anew() {
     let home = tempfile::tempdir().expect("a folder");
-    let founder = Founder::new(&home.path().join("m1"));
+    let first_master = FirstMaster::new(&home.path().join("m1"));
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-    let address = serve(&founder, &tasks, &stop).await;
-    let token = founder.token(1, vec![address]).await;
+    let address = serve(&first_master, &tasks, &stop).await;
+    let token = first_master.token(1, vec![address]).await;
 
     // Another change of the directory, of the next version, is applied between the joiner's two proposals: by then this
     // join has the id and has read the directory that is now old.
-    let mut next = founder.directory();
+    let mut next = first_master.directory();
     next.version += 1;
     next.masters[0].weight = 50;
-    let directory = founder.authority().sign_directory(&next);
+    let directory = first_master.authority().sign_directory(&next);
     let change = Command::Master(MasterCommand::Directory { directory });
-    *founder.overtake.lock() = Some(change);
+    *first_master.overtake.lock() = Some(change);
 
     join_as("m2", home.path(), &token).await.expect("joined");
-    let directory = founder.directory();
+    let directory = first_master.directory();
     assert_eq!((directory.version, directory.masters[0].weight), (3, 50), "neither change is lost");
     assert_eq!(directory.masters[1].name, "m2");
     stop.cancel();
@@ -253,49 +253,49 @@ async fn a_join_that_loses_the_race_for_the_directory_builds_it_anew() {
 /// A machine named `name` with the key of `identity`.
 fn joiner_of(folder: &Path, name: &str, identity: &Identity) -> Joiner {
     let config = Config { id: name.into(), advertise: "127.0.0.2".into(), ..config(folder) };
-    founding::joiner(&config, identity, saltern_wire::level::LEVEL)
+    bootstrap::joiner(&config, identity, saltern_wire::level::LEVEL)
 }
 
 #[tokio::test]
 async fn a_join_changes_nothing_about_a_master_that_serves() {
     let home = tempfile::tempdir().expect("a folder");
-    let founder = Founder::new(&home.path().join("m1"));
-    let token = token::read(&founder.token(1, Vec::new()).await).expect("whole");
+    let first_master = FirstMaster::new(&home.path().join("m1"));
+    let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
     let own = Identity::from_seed([5; 32]);
     let ask = async |joiner: Joiner| {
         let request = JoinRequest::new(token.secret.clone(), joiner, &own);
-        let applicant = grant::examine_join(&*founder, &request).await?;
-        grant::issue(&*founder, &founder.credentials, &applicant, None).await
+        let applicant = grant::examine_join(&*first_master, &request).await?;
+        grant::issue(&*first_master, &first_master.credentials, &applicant, None).await
     };
     let joiner = joiner_of(home.path(), "m2", &own);
     ask(joiner.clone()).await.expect("granted");
     // It moved before it ever ran.
     let moved = Joiner { region: "us".into(), endpoints: config(&home.path().join("m2")).endpoints(), ..joiner };
     ask(moved.clone()).await.expect("granted again");
-    let mut next = founder.directory();
+    let mut next = first_master.directory();
     assert_eq!(next.masters[1].endpoints, moved.endpoints);
 
     // It has caught up: its own key and token change nothing any more.
     next.version += 1;
     next.masters[1].state = MasterState::Active;
-    let command = Command::Master(MasterCommand::Directory { directory: founder.authority().sign_directory(&next) });
-    founder.propose(ProposeRequest::control(command)).await.expect("written").applied.expect("in place");
+    let command = Command::Master(MasterCommand::Directory { directory: first_master.authority().sign_directory(&next) });
+    first_master.propose(ProposeRequest::control(command)).await.expect("written").applied.expect("in place");
     let failure = ask(joiner_of(home.path(), "m2", &own)).await.expect_err("it serves");
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
-    assert_eq!(founder.directory(), next);
+    assert_eq!(first_master.directory(), next);
 }
 
 #[tokio::test]
 async fn asking_again_with_the_same_key_gives_the_same_id() {
     let home = tempfile::tempdir().expect("a folder");
-    let founder = Founder::new(&home.path().join("m1"));
-    let token = token::read(&founder.token(1, Vec::new()).await).expect("whole");
+    let first_master = FirstMaster::new(&home.path().join("m1"));
+    let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
     let own = Identity::from_seed([5; 32]);
     let joiner = joiner_of(home.path(), "m2", &own);
     let ask = async |joiner: &Joiner, identity: &Identity, secret: &JoinSecret, name| {
         let request = JoinRequest::new(secret.clone(), joiner.clone(), identity);
-        let applicant = grant::examine_join(&*founder, &request).await?;
-        grant::issue(&*founder, &founder.credentials, &applicant, Some(RequestId::from_bytes([name; 16]))).await
+        let applicant = grant::examine_join(&*first_master, &request).await?;
+        grant::issue(&*first_master, &first_master.credentials, &applicant, Some(RequestId::from_bytes([name; 16]))).await
     };
     let (first, _) = ask(&joiner, &own, &token.secret, 11).await.expect("granted");
     let (again, _) = ask(&joiner, &own, &token.secret, 12).await.expect("granted again");
@@ -324,7 +324,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
     }
     // What strangers try is refused before it becomes an entry: a guessed token, and the public key of a master without its secret
     // half, also by a joiner that has a good token. The holder of the key needs the token that it came with.
-    let before = *founder.next.lock();
+    let before = *first_master.next.lock();
     let (stranger, guess) = (Identity::from_seed([6; 32]), JoinSecret("00".repeat(16)));
     for (joiner, identity, secret) in [
         (&joiner_of(home.path(), "m9", &stranger), &stranger, &guess),
@@ -335,12 +335,12 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         let failure = ask(joiner, identity, secret, 14).await.expect_err("a stranger");
         assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     }
-    assert_eq!(*founder.next.lock(), before, "the log did not grow");
+    assert_eq!(*first_master.next.lock(), before, "the log did not grow");
     for (ttl_ms, uses) in [(0, 1), (grant::TOKEN_TTL_MS_MAX + 1, 1), (1, 0)] {
         let wanted = JoinTokenRequest { ttl_ms, uses };
         let name = RequestId::from_bytes([9; 16]);
         let failure =
-            grant::create_token(&*founder, None, &founder.credentials, &wanted, name).await.expect_err("no such token");
+            grant::create_token(&*first_master, None, &first_master.credentials, &wanted, name).await.expect_err("no such token");
         assert_eq!(failure.code, ApiErrorCode::Invalid, "{failure}");
     }
 }

@@ -3,7 +3,7 @@
 //! What both have in common stands here: the credentials of that master, the directory that names it alone, and the command
 //! that puts it in place. Everything is made before anything is written.
 
-use crate::founding::WEIGHT_ORDINARY;
+use crate::bootstrap::WEIGHT_ORDINARY;
 use saltern_config::Config;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_consensus::pki::secrets::recover;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// What is to be carried on, and by whom.
-pub struct Succession {
+pub struct NewCluster {
     /// Which cluster it is from now on.
     pub cluster: ClusterId,
     /// Clusters whose minions follow, the latest one first.
@@ -46,7 +46,7 @@ pub struct Succession {
     pub now: LogicalTime,
 }
 
-impl Succession {
+impl NewCluster {
     /// The credentials of the master, and the proposal that its log gets.
     pub fn prepare(self, config: &Config, entropy: &dyn Entropy) -> Result<(Credentials, Proposal), PkiError> {
         let Self {
@@ -81,7 +81,7 @@ impl Succession {
         let directory = Directory { cluster, generation, version: 1, masters, succeeds, retired: Vec::new() };
         let directory = authority.sign_directory(&directory);
         let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints)?;
-        let refound = MasterCommand::ForceNewCluster {
+        let force_new_cluster = MasterCommand::ForceNewCluster {
             cluster,
             ca_certificate_pem: ca_certificate_pem.clone(),
             secret_check: recover(authority.key(), &secrets, &state_secret, entropy),
@@ -93,7 +93,7 @@ impl Succession {
             request: Some(RequestId::from_bytes(draw(entropy))),
             by: master,
             stamp: now,
-            command: Command::Master(refound),
+            command: Command::Master(force_new_cluster),
             actor: None,
         };
         let credentials = Credentials {
@@ -119,7 +119,7 @@ impl Succession {
     }
 }
 
-/// Whether `directory` is one that a [`Succession`] made for `master`: it names that one alone, and is not a first one.
+/// Whether `directory` is one that a [`NewCluster`] made for `master`: it names that one alone, and is not a first one.
 pub fn is_alone(directory: &Directory, master: MasterId) -> bool {
     let [only] = directory.masters.as_slice() else { return false };
     only.id == master && directory.version == 1 && directory.generation > 1

@@ -13,7 +13,7 @@
 //!
 //! **It refuses** to ask while a master runs on the folder, when there is no other master, and when the folder is not quarantined.
 
-use super::{FOUNDING_FILE, FoundingError, accept, joiner};
+use super::{BOOTSTRAP_FILE, BootstrapError, accept, joiner};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_config::Config;
@@ -39,7 +39,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// What is moved aside, if it is there. The file `quarantine` follows last.
 /// Repositories stay: they are verified at the start, and may hold one of the two copies of a revision.
-const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", FOUNDING_FILE, DIRECTORY_FILE];
+const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", BOOTSTRAP_FILE, DIRECTORY_FILE];
 
 /// The fresh key, before there is a certificate for it.
 const FRESH_KEY_FILE: &str = "fresh.key";
@@ -67,7 +67,7 @@ pub enum RejoinError {
     Credentials(#[from] CredentialsError),
     /// The credentials of the grant could not be used.
     #[error(transparent)]
-    Founding(#[from] FoundingError),
+    Bootstrap(#[from] BootstrapError),
     /// TLS cannot be set up.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -82,7 +82,7 @@ pub enum RejoinError {
     /// There is no other master to rejoin from.
     #[error(
         "{name} is the only master that its directory names: there is no other copy to come back from. Restore a backup, or \
-         found a new cluster in another folder; {folder} stays as it is"
+         bootstrap a new cluster in another folder; {folder} stays as it is"
     )]
     Alone {
         /// This master.
@@ -130,7 +130,7 @@ impl RejoinError {
             Self::Refused { failure, .. } => failure.code.exit_code(),
             Self::Grant { .. } | Self::Pki(_) => 70,
             Self::File { .. } => 74,
-            Self::Credentials(_) | Self::Founding(_) | Self::Directory { .. } => 78,
+            Self::Credentials(_) | Self::Bootstrap(_) | Self::Directory { .. } => 78,
         }
     }
 }

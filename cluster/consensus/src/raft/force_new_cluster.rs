@@ -1,7 +1,7 @@
 //! Prepares the log of a stopped master so that it continues as the only voter.
 //!
 //! ```text
-//!   … entries as they were │ the only voter: this master │ Refound: the new generation
+//!   … entries as they were │ the only voter: this master │ ForceNewCluster: the new generation
 //!                          └──────── written together, under a new, higher term ────────────┘
 //! ```
 //!
@@ -31,7 +31,7 @@ const READ_BYTES: usize = 4 * 1024 * 1024;
 
 /// Why a log cannot be carried on.
 #[derive(Debug, thiserror::Error)]
-pub enum RefoundError {
+pub enum ForceNewClusterError {
     /// It cannot be read or written.
     #[error(transparent)]
     Store(#[from] saltern_store::StoreError),
@@ -70,10 +70,10 @@ pub struct Extent {
 }
 
 /// Reads how far they have come.
-pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, RefoundError> {
+pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewClusterError> {
     let unreadable = |what: &str| {
         let what = what.to_owned();
-        move |cause: String| RefoundError::Unreadable { what, cause }
+        move |cause: String| ForceNewClusterError::Unreadable { what, cause }
     };
     let vote: Option<Vote> = log.vote().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable("the vote"))?;
     let committed: Option<LogId> =
@@ -108,8 +108,8 @@ pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, RefoundErr
 }
 
 /// Position of the last entry that the log or the state holds.
-fn end(log: &Log<LogRecord>, state: &Tables) -> Result<Option<LogId>, RefoundError> {
-    let unreadable = |cause| RefoundError::Unreadable { what: "the log's beginning".into(), cause };
+fn end(log: &Log<LogRecord>, state: &Tables) -> Result<Option<LogId>, ForceNewClusterError> {
+    let unreadable = |cause| ForceNewClusterError::Unreadable { what: "the log's beginning".into(), cause };
     let last = log.last()?.map(|record| record.0.log_id);
     let purged = log.purged().map(|purged| unpack(&purged.position)).transpose().map_err(unreadable)?;
     let applied = state.position().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable)?;
@@ -120,8 +120,8 @@ fn end(log: &Log<LogRecord>, state: &Tables) -> Result<Option<LogId>, RefoundErr
 fn each(
     log: &Log<LogRecord>,
     from: u64,
-    mut visit: impl FnMut(&Entry) -> Result<(), RefoundError>,
-) -> Result<(), RefoundError> {
+    mut visit: impl FnMut(&Entry) -> Result<(), ForceNewClusterError>,
+) -> Result<(), ForceNewClusterError> {
     let mut next = from;
     loop {
         let read = log.read(next.., Some(READ_BYTES))?;
@@ -135,7 +135,7 @@ fn each(
 
 /// Applies every entry of the log that `copy` has not applied, committed or not: what the log will have made once it is
 /// carried on.
-pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), RefoundError> {
+pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), ForceNewClusterError> {
     each(log, copy.applied_index() + 1, |entry| {
         copy.apply(&items(copy, std::slice::from_ref(entry))?)?;
         Ok(())
@@ -143,22 +143,22 @@ pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), RefoundError> {
 }
 
 /// Begins a log behind what `state` holds, in a folder that has none.
-pub fn begin(log: &Log<LogRecord>, state: &Tables) -> Result<(), RefoundError> {
-    let position = state.position().ok_or_else(|| RefoundError::Unreadable {
+pub fn begin(log: &Log<LogRecord>, state: &Tables) -> Result<(), ForceNewClusterError> {
+    let position = state.position().ok_or_else(|| ForceNewClusterError::Unreadable {
         what: "the position of the state".into(),
         cause: "it has none".into(),
     })?;
     Ok(synced(|done| log.purge(state.applied_index(), position, done))?)
 }
 
-/// Writes that `alone`, reached at `mesh`, is the only voter from here on, and behind it `refound`. The index of the last entry.
+/// Writes that `alone`, reached at `mesh`, is the only voter from here on, and behind it `force_new_cluster`. The index of the last entry.
 pub fn carry_on(
     log: &Log<LogRecord>,
     state: &Tables,
     alone: MasterId,
     mesh: &Address,
-    refound: Vec<Proposal>,
-) -> Result<u64, RefoundError> {
+    force_new_cluster: Vec<Proposal>,
+) -> Result<u64, ForceNewClusterError> {
     let extent = extent(log, state)?;
     let term = extent.term.max(extent.last_term) + 1;
     synced(|done| log.save_vote(pack(&Vote::new(term, alone.0)), done))?;
@@ -170,9 +170,9 @@ pub fn carry_on(
     let leader = LeaderIdOf::<Types>::new(term, alone.0).to_committed();
     let nodes = BTreeMap::from([(alone.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
     let membership = openraft::Membership::new(vec![BTreeSet::from([alone.0])], nodes)
-        .map_err(|error| RefoundError::Unreadable { what: "the new membership".into(), cause: error.to_string() })?;
+        .map_err(|error| ForceNewClusterError::Unreadable { what: "the new membership".into(), cause: error.to_string() })?;
     let at = |offset| LogId::new(leader.clone(), extent.last + offset);
-    let proposals = refound.into_iter().map(|proposal| EntryPayload::Normal(Logged::new(proposal)));
+    let proposals = force_new_cluster.into_iter().map(|proposal| EntryPayload::Normal(Logged::new(proposal)));
     let payloads = std::iter::once(EntryPayload::Membership(membership)).chain(proposals);
     let entries: Vec<_> =
         payloads.zip(1_u64..).map(|(payload, offset)| LogRecord(Entry::new(at(offset), payload))).collect();

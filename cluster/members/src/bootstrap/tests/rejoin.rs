@@ -1,8 +1,8 @@
 //! Rejoining for real: a quarantined folder, a master that answers on the mesh with mutual TLS, a truth that decides.
 
 use super::config;
-use super::grant::{Founder, join_as, serve as serve_api};
-use crate::founding::{RejoinError, Rejoined, grant, rejoin};
+use super::grant::{FirstMaster, join_as, serve as serve_api};
+use crate::bootstrap::{RejoinError, Rejoined, grant, rejoin};
 use saltern_config::Config;
 use saltern_consensus::mesh::message::{Granted, RejoinRequest, Request, Response};
 use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
@@ -26,17 +26,17 @@ static STAGES: AtomicUsize = AtomicUsize::new(0);
 
 /// Answers wishes to rejoin as a master does; the first `lost` answers do not arrive.
 struct Peer {
-    founder: Arc<Founder>,
+    first_master: Arc<FirstMaster>,
     lost: AtomicUsize,
 }
 
 #[async_trait::async_trait]
 impl MeshService for Peer {
     fn admits(&self, master: MasterId) -> bool {
-        self.founder.directory().master(master).is_some()
+        self.first_master.directory().master(master).is_some()
     }
     fn hears_out(&self, master: MasterId) -> bool {
-        self.founder
+        self.first_master
             .state
             .masters()
             .expect("readable")
@@ -48,9 +48,9 @@ impl MeshService for Peer {
     }
     async fn answer(&self, from: MasterId, request: Request) -> Response {
         let Request::Rejoin(request) = request else { return Response::Failed("not here".into()) };
-        let founder = &*self.founder;
-        let granted = match grant::examine_rejoin(founder, from, &request) {
-            Ok(applicant) => grant::issue(founder, &founder.credentials, &applicant, None).await,
+        let first_master = &*self.first_master;
+        let granted = match grant::examine_rejoin(first_master, from, &request) {
+            Ok(applicant) => grant::issue(first_master, &first_master.credentials, &applicant, None).await,
             Err(refusal) => Err(refusal),
         };
         let lost = |left: usize| left.checked_sub(1);
@@ -66,7 +66,7 @@ impl MeshService for Peer {
     fn note_refused(&self, _: MasterId, _: Unfit) {}
 }
 
-/// A cluster of a founder that answers on its mesh port and a second master that does not run.
+/// A cluster of a first master that answers on its mesh port and a second master that does not run.
 struct Stage {
     home: tempfile::TempDir,
     peer: Arc<Peer>,
@@ -82,18 +82,18 @@ impl Stage {
         let interface = std::net::IpAddr::from([127, 0x40 | high, low, 100 + stage]);
         let config = config(&home.path().join("m1"));
         let mesh_advertise = Address::new(interface.to_string(), config.mesh_port);
-        let founder = Config { interface, advertise: interface.to_string(), mesh_advertise, ..config };
-        let founder = Founder::of(&founder);
+        let first_master = Config { interface, advertise: interface.to_string(), mesh_advertise, ..config };
+        let first_master = FirstMaster::of(&first_master);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let api = serve_api(&founder, &tasks, &stop).await;
-        let token = founder.token(1, vec![api]).await;
+        let api = serve_api(&first_master, &tasks, &stop).await;
+        let token = first_master.token(1, vec![api]).await;
         join_as("m2", home.path(), &token).await.expect("joined");
-        Self { home, peer: Arc::new(Peer { founder, lost: AtomicUsize::new(lost) }), stop }
+        Self { home, peer: Arc::new(Peer { first_master, lost: AtomicUsize::new(lost) }), stop }
     }
 
-    /// From now on the founder answers.
+    /// From now on the first master answers.
     async fn listen(&self) {
-        let credentials = &self.peer.founder.credentials;
+        let credentials = &self.peer.first_master.credentials;
         let transport = TlsMesh::of(credentials).expect("TLS");
         let bind: &Address = &credentials.endpoints.mesh;
         let service: Arc<dyn MeshService> = Arc::clone(&self.peer) as Arc<dyn MeshService>;
@@ -122,7 +122,7 @@ impl Stage {
     }
 
     fn ids(&self) -> Vec<(u64, String)> {
-        let directory = self.peer.founder.directory();
+        let directory = self.peer.first_master.directory();
         directory.masters.iter().map(|master| (master.id.0, master.name.clone())).collect()
     }
 
@@ -166,11 +166,11 @@ async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_dou
 #[tokio::test]
 async fn a_master_that_is_alone_is_told_to_restore_a_backup() {
     let home = tempfile::tempdir().expect("a folder");
-    let founder = Founder::new(&home.path().join("m1"));
+    let first_master = FirstMaster::new(&home.path().join("m1"));
     let config = config(&home.path().join("m1"));
     let alone = rejoin(&config, true, &SystemDisk, &SystemEntropy, &SystemClock::new()).await.expect_err("alone");
     assert!(alone.exit_code() == 69 && alone.to_string().contains("Restore a backup"), "{alone}");
-    assert_eq!(founder.directory().masters.len(), 1);
+    assert_eq!(first_master.directory().masters.len(), 1);
 }
 
 #[tokio::test]
@@ -180,8 +180,8 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
     stage.listen().await;
     let old = Credentials::load(&SystemDisk, &stage.folder()).expect("a whole folder");
     stage.rejoin_on(&SystemDisk).await.expect("rejoined");
-    let founder = &*stage.peer.founder;
-    let successor = founder.directory().master(MasterId(3)).cloned().expect("it came back");
+    let first_master = &*stage.peer.first_master;
+    let successor = first_master.directory().master(MasterId(3)).cloned().expect("it came back");
     let joiner = Joiner {
         name: successor.name,
         public_key: successor.public_key,
@@ -191,7 +191,7 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
         level: saltern_wire::level::LEVEL,
     };
     let request = RejoinRequest::new(old.master, joiner, &old.identity);
-    let Err(failure) = grant::examine_rejoin(founder, old.master, &request) else { panic!("it was let in") };
+    let Err(failure) = grant::examine_rejoin(first_master, old.master, &request) else { panic!("it was let in") };
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     stage.stop.cancel();
 }
