@@ -13,7 +13,7 @@
 //! **Invariants.** Data goes to stdout and everything else to stderr. Every way to end has one exit code
 //! ([`cli::CliError::exit_code`]). Every write carries a request id, so that asking another master is harmless.
 //!
-//! Called by the name of one of Salt's programs it has that program's flags and output: [`personality`].
+//! Called by the name of one of Salt's programs it has that program's flags and output: [`compat`].
 //!
 //! [`demo`] gives its tour on a cluster of [`saltern_lab`].
 //!
@@ -23,4 +23,4 @@ pub mod cli;
 pub mod demo;
 pub mod ending;
 pub mod output;
-pub mod personality;
+pub mod compat;

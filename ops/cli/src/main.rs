@@ -3,20 +3,20 @@
 
 use clap::Parser;
 use saltern_cli::cli::{Cli, EXIT_USAGE};
-use saltern_cli::personality::{self, Personality};
+use saltern_cli::compat::{self, SaltCommand};
 use saltern_pubsub::clock::SystemEntropy;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 fn main() -> ExitCode {
     let mut arguments: Vec<std::ffi::OsString> = std::env::args_os().collect();
-    let called = arguments.first().and_then(|name| personality::of(&name.to_string_lossy()));
-    if let Some(personality) = called {
+    let called = arguments.first().and_then(|name| compat::of(&name.to_string_lossy()));
+    if let Some(salt_command) = called {
         // Whatever path it was called by, its messages name Salt's program.
         if let Some(name) = arguments.first_mut() {
-            *name = personality.name().into();
+            *name = salt_command.name().into();
         }
-        return run(async { personality::main(personality, arguments, Arc::new(SystemEntropy)).await });
+        return run(async { compat::main(salt_command, arguments, Arc::new(SystemEntropy)).await });
     }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
     };
-    let aliases = || Personality::ALL.map(Personality::command).into();
+    let aliases = || SaltCommand::ALL.map(SaltCommand::command).into();
     run(saltern_cli::cli::main(cli, aliases, Arc::new(SystemEntropy)))
 }
 

@@ -112,7 +112,7 @@ fn write_verbatim(text: &str, out: &mut Vec<u8>) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::personality::Personality;
+    use crate::compat::SaltCommand;
     use clap::CommandFactory;
 
     #[test]
@@ -122,9 +122,9 @@ mod tests {
             assert!(text.contains(part), "no {part:?}");
         }
         assert!(!text.lines().any(|line| line.starts_with('\'')), "a line would be taken for a command");
-        for personality in Personality::ALL {
-            let text = page(personality.command()).expect("rendered");
-            let name = personality.name().replace('-', "\\-");
+        for salt_command in SaltCommand::ALL {
+            let text = page(salt_command.command()).expect("rendered");
+            let name = salt_command.name().replace('-', "\\-");
             assert!(text.contains(&format!("{name} \\- Salt")), "{name}");
         }
     }

@@ -7,12 +7,12 @@ use super::root;
 use clap::{CommandFactory, Parser};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_cli::cli::Cli;
-use saltern_cli::personality;
+use saltern_cli::compat;
 use std::path::PathBuf;
 
 /// Programs whose commands are looked at.
 fn is_ours(word: &str) -> bool {
-    matches!(word, "saltern" | "saltern-master" | "saltern-minion") || personality::of(word).is_some()
+    matches!(word, "saltern" | "saltern-master" | "saltern-minion") || compat::of(word).is_some()
 }
 
 /// A line of shell as commands of words: quotes are taken off, and a command ends at `|`, `;`, `&` or a redirection.
@@ -118,8 +118,8 @@ fn refusal(words: &[String]) -> Option<String> {
         let parsed = Cli::try_parse_from(words);
         return parsed.err().filter(|error| error.use_stderr()).map(|error| error.to_string());
     }
-    if let Some(personality) = personality::of(&words[0]) {
-        let parsed = personality.command().try_get_matches_from(words);
+    if let Some(salt_command) = compat::of(&words[0]) {
+        let parsed = salt_command.command().try_get_matches_from(words);
         return parsed.err().filter(|error| error.use_stderr()).map(|error| error.to_string());
     }
     let built = Binaries::find().expect("cargo build --workspace --bins");
@@ -194,8 +194,8 @@ fn every_example_in_the_help_is_known() {
     }
     let mut lines = Vec::new();
     examples(&Cli::command(), &mut lines);
-    for personality in personality::Personality::ALL {
-        examples(&personality.command(), &mut lines);
+    for salt_command in compat::SaltCommand::ALL {
+        examples(&salt_command.command(), &mut lines);
     }
     let mut wrong = Vec::new();
     for line in &lines {

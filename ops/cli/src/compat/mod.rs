@@ -1,7 +1,7 @@
 //! Called as `salt`, `salt-key`, `salt-run`, `salt-cp` or `salt-call`, the program takes Salt's flags and prints Salt's output.
 //!
 //! ```text
-//!   argv[0] ─▶ of() ─▶ salt · salt_key · salt_run · salt_call      one personality a module: flags, questions, exit code
+//!   argv[0] ─▶ of() ─▶ salt · salt_key · salt_run · salt_call      one module for each command: flags, questions, exit code
 //!                              │ asks masters as every noun does         (cli::Session)
 //!                              ▼
 //!                           form: --out, as Salt's outputters write      pure: values in, text out
@@ -14,7 +14,7 @@
 //! A flag of Salt that means nothing here is refused with the reason out of
 //! [`UnsupportedFlag`], never ignored.
 //!
-//! **It refuses** to be more than the five: a personality has no words of its own.
+//! **It refuses** to be more than the five: a Salt command has no words of its own.
 
 pub mod form;
 mod salt;
@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 /// One of Salt's programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Personality {
+pub enum SaltCommand {
     /// Runs functions on minions.
     Salt,
     /// Decides over keys.
@@ -47,7 +47,7 @@ pub enum Personality {
     SaltCp,
 }
 
-impl Personality {
+impl SaltCommand {
     /// All of them.
     pub const ALL: [Self; 5] = [Self::Salt, Self::SaltKey, Self::SaltRun, Self::SaltCall, Self::SaltCp];
 
@@ -111,10 +111,10 @@ pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
     UnsupportedFlag { flags: &["--config-dump"], instead: "use saltern config get" },
 ];
 
-/// Which personality a program called `argument` has: its file name decides.
-pub fn of(argument: &str) -> Option<Personality> {
+/// Which Salt command a program called `argument` has: its file name decides.
+pub fn of(argument: &str) -> Option<SaltCommand> {
     let name = Path::new(argument).file_name()?.to_str()?;
-    Personality::ALL.into_iter().find(|personality| personality.name() == name)
+    SaltCommand::ALL.into_iter().find(|salt_command| salt_command.name() == name)
 }
 
 /// Options that Salt's programs have in common.
@@ -216,17 +216,17 @@ fn session(common: &Common, entropy: Arc<dyn Entropy>) -> Result<Session, CliErr
 }
 
 /// Carries out a command line and gives the process's exit code.
-pub async fn main(personality: Personality, arguments: Vec<OsString>, entropy: Arc<dyn Entropy>) -> u8 {
-    let matches = match personality.command().try_get_matches_from(arguments) {
+pub async fn main(salt_command: SaltCommand, arguments: Vec<OsString>, entropy: Arc<dyn Entropy>) -> u8 {
+    let matches = match salt_command.command().try_get_matches_from(arguments) {
         Ok(matches) => matches,
-        Err(error) => return complain(personality, &error),
+        Err(error) => return complain(salt_command, &error),
     };
-    let end = match personality {
-        Personality::Salt => run(&matches, entropy, salt::run).await,
-        Personality::SaltKey => run(&matches, entropy, salt_key::run).await,
-        Personality::SaltRun => run(&matches, entropy, salt_run::run).await,
-        Personality::SaltCp => run(&matches, entropy, salt_cp::run).await,
-        Personality::SaltCall => salt_call::run(&matches).await,
+    let end = match salt_command {
+        SaltCommand::Salt => run(&matches, entropy, salt::run).await,
+        SaltCommand::SaltKey => run(&matches, entropy, salt_key::run).await,
+        SaltCommand::SaltRun => run(&matches, entropy, salt_run::run).await,
+        SaltCommand::SaltCp => run(&matches, entropy, salt_cp::run).await,
+        SaltCommand::SaltCall => salt_call::run(&matches).await,
     };
     end.unwrap_or_else(|error| {
         let code = error.exit_code();
@@ -250,12 +250,12 @@ async fn run<A: FromArgMatches + AsRef<Common>>(
 }
 
 /// Prints what is wrong with a command line; a flag of Salt's is named with what to do instead.
-fn complain(personality: Personality, error: &clap::Error) -> u8 {
+fn complain(salt_command: SaltCommand, error: &clap::Error) -> u8 {
     if error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
-        && let Some(refused) = refused(personality, flag)
+        && let Some(refused) = refused(salt_command, flag)
     {
-        eprintln!("ERROR: {} does not take {flag} here: {}", personality.name(), refused.instead);
+        eprintln!("ERROR: {} does not take {flag} here: {}", salt_command.name(), refused.instead);
         return EXIT_USAGE;
     }
     // Nothing is left to tell if the terminal is gone.
@@ -264,9 +264,9 @@ fn complain(personality: Personality, error: &clap::Error) -> u8 {
 }
 
 /// The reason why a flag of Salt's is refused.
-pub fn refused(personality: Personality, flag: &str) -> Option<&'static UnsupportedFlag> {
+pub fn refused(salt_command: SaltCommand, flag: &str) -> Option<&'static UnsupportedFlag> {
     let flag = flag.split('=').next().unwrap_or(flag);
-    personality.refused().iter().chain(REFUSED_BY_ALL).find(|refused| refused.flags.contains(&flag))
+    salt_command.refused().iter().chain(REFUSED_BY_ALL).find(|refused| refused.flags.contains(&flag))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::Given;
 use crate::cli::{CliError, Session};
 use crate::ending::asked_to_end;
 use crate::output::style;
-use crate::personality::form::{Form, json};
+use crate::compat::form::{Form, json};
 use saltern_client::ClientError;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;

@@ -6,16 +6,16 @@ const DIFFERENCES: &str = include_str!("../../../docs/reference/differences-from
 
 fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
     let words: Vec<&str> = line.split(' ').collect();
-    of(words[0]).expect("a personality").command().try_get_matches_from(words)
+    of(words[0]).expect("a Salt command").command().try_get_matches_from(words)
 }
 
 #[test]
 fn the_name_decides() {
     for (argument, expect) in [
-        ("/usr/bin/salt", Some(Personality::Salt)),
-        ("salt-key", Some(Personality::SaltKey)),
-        ("./salt-run", Some(Personality::SaltRun)),
-        ("salt-call", Some(Personality::SaltCall)),
+        ("/usr/bin/salt", Some(SaltCommand::Salt)),
+        ("salt-key", Some(SaltCommand::SaltKey)),
+        ("./salt-run", Some(SaltCommand::SaltRun)),
+        ("salt-call", Some(SaltCommand::SaltCall)),
         ("saltern", None),
         ("salt-ssh", None),
         ("", None),
@@ -26,10 +26,10 @@ fn the_name_decides() {
 
 #[test]
 fn the_command_lines_are_sound() {
-    for personality in Personality::ALL {
-        personality.command().debug_assert();
-        let help = personality.command().render_long_help().to_string();
-        assert!(help.contains("Example"), "{} has no example:\n{help}", personality.name());
+    for salt_command in SaltCommand::ALL {
+        salt_command.command().debug_assert();
+        let help = salt_command.command().render_long_help().to_string();
+        assert!(help.contains("Example"), "{} has no example:\n{help}", salt_command.name());
     }
 }
 
@@ -87,23 +87,23 @@ fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
         let error = parse(line).expect_err(line);
         assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{line}: {error}");
         let Some(ContextValue::String(found)) = error.get(ContextKind::InvalidArg) else { panic!("{line}: {error}") };
-        let personality = of(line.split(' ').next().expect("a word")).expect("a personality");
-        let refused = refused(personality, found).unwrap_or_else(|| panic!("{line}: {found} is not known"));
+        let salt_command = of(line.split(' ').next().expect("a word")).expect("a Salt command");
+        let refused = refused(salt_command, found).unwrap_or_else(|| panic!("{line}: {found} is not known"));
         assert!(refused.flags.contains(&flag) && refused.instead.contains(part), "{line}: {refused:?}");
     }
 }
 
 #[test]
 fn no_flag_is_both_taken_and_refused() {
-    for personality in Personality::ALL {
-        let command = personality.command();
+    for salt_command in SaltCommand::ALL {
+        let command = salt_command.command();
         let mut taken: Vec<String> = vec!["-h".into(), "--help".into(), "--version".into()];
         for argument in command.get_arguments() {
             taken.extend(argument.get_short_and_visible_aliases().unwrap_or_default().iter().map(|c| format!("-{c}")));
             taken.extend(argument.get_long_and_visible_aliases().unwrap_or_default().iter().map(|c| format!("--{c}")));
         }
-        for flag in personality.refused().iter().flat_map(|refused| refused.flags) {
-            assert!(!taken.contains(&(*flag).to_owned()), "{} takes {flag} and refuses it", personality.name());
+        for flag in salt_command.refused().iter().flat_map(|refused| refused.flags) {
+            assert!(!taken.contains(&(*flag).to_owned()), "{} takes {flag} and refuses it", salt_command.name());
         }
     }
 }
@@ -120,7 +120,7 @@ fn the_file_of_differences_names_every_refused_flag() {
         .collect();
     let mut wanted = Vec::new();
     for (name, refused) in
-        Personality::ALL.iter().map(|one| (one.name(), one.refused())).chain([("all", REFUSED_BY_ALL)])
+        SaltCommand::ALL.iter().map(|one| (one.name(), one.refused())).chain([("all", REFUSED_BY_ALL)])
     {
         wanted.extend(refused.iter().map(|one| (format!("{name} {}", one.flags.join(" ")), one.instead.to_owned())));
     }
