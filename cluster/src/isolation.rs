@@ -47,7 +47,7 @@ impl Isolation {
     pub fn start() -> io::Result<Self> {
         let runtimes = [
             start("saltern-session", give_way, &mut Builder::new_multi_thread())?,
-            start("saltern-group", saltern_store::go_first, Builder::new_multi_thread().worker_threads(GROUP_THREADS))?,
+            start("saltern-group", saltern_store::raise_priority, Builder::new_multi_thread().worker_threads(GROUP_THREADS))?,
             start("saltern-apply", keep_priority()?, Builder::new_current_thread().max_blocking_threads(1))?,
         ];
         let [sessions, group, apply] = runtimes.each_ref().map(|runtime| runtime.handle().clone());

@@ -15,7 +15,7 @@ use saltern_consensus::truth::{ProposeError, ProposeRequest, Truth};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_store::command::{Command, MineCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{FlushBy, Log, Snapshots, Soundness, Tables};
+use saltern_store::{FlushBy, Log, Snapshots, StoreHealth, Tables};
 use saltern_wire::io::{Address, Link, TransportError};
 use saltern_wire::level::LEVEL;
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -155,9 +155,9 @@ async fn member(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> Group {
 
 async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> (Group, Arc<Mesh>) {
     let engine = Arc::new(net.disk(id));
-    let log = Log::open(&*engine, Path::new("/log"), FlushBy::Thread, Soundness::new()).expect("a new log");
-    let state = Tables::open(engine.clone(), Path::new("/state"), Soundness::new()).expect("a new state");
-    let snapshots = Arc::new(Snapshots::open(engine, Path::new("/snapshots"), Soundness::new()).expect("a new folder"));
+    let log = Log::open(&*engine, Path::new("/log"), FlushBy::Thread, StoreHealth::new()).expect("a new log");
+    let state = Tables::open(engine.clone(), Path::new("/state"), StoreHealth::new()).expect("a new state");
+    let snapshots = Arc::new(Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new()).expect("a new folder"));
     let machine = Machine::new(state, snapshots, DiskWork::InPlace, Space::endless(id));
     let transport = Arc::new(LocalMesh { id, net: Arc::clone(net) });
     let mesh = Mesh::new(transport.clone());

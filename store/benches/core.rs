@@ -13,7 +13,7 @@ use divan::counter::ItemsCount;
 use divan::{Bencher, black_box};
 use entry::Entry;
 use saltern_store::command::{Command, JobCommand, MineCommand, Proposal};
-use saltern_store::{FlushBy, Log, Soundness};
+use saltern_store::{FlushBy, Log, StoreHealth};
 use saltern_wire::job::ReturnPart;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal, RequestId, Value};
@@ -37,7 +37,7 @@ fn main() {
 #[divan::bench(args = ["memory", "rocks"])]
 fn append(bencher: Bencher<'_, '_>, engine: &str) {
     let bench = engine_named(engine);
-    let log = Log::<Entry>::open(&*bench.engine, &bench.dir("log"), FlushBy::Thread, Soundness::new());
+    let log = Log::<Entry>::open(&*bench.engine, &bench.dir("log"), FlushBy::Thread, StoreHealth::new());
     let log = log.expect("a new log");
     let mut next = 1;
     bencher.counter(ItemsCount::new(GROUP)).bench_local(|| {

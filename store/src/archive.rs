@@ -12,8 +12,8 @@
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::{Batch, Direction, Engine, Kind, Kv, Span, Table};
-use crate::sound::Soundness;
-use crate::state::{CURRENT, FIRST, Tables, current_text, folder_name};
+use crate::health::StoreHealth;
+use crate::tables::{CURRENT, FIRST, Tables, current_text, folder_name};
 use crate::table;
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -35,15 +35,15 @@ pub struct Export {
     /// `None` only while it is dropped.
     kv: Option<Arc<dyn Kv>>,
     index: Index,
-    soundness: Soundness,
+    health: StoreHealth,
 }
 
 impl Export {
     /// Takes the state as it is now, into `folder`, which is this export's own: what is there is removed.
     pub fn begin(engine: Arc<dyn Engine>, state: &Tables, folder: &Path) -> Result<Self, StoreError> {
-        let soundness = state.soundness().clone();
-        let (index, kv) = soundness.noted(Self::open(engine.as_ref(), state, folder))?;
-        Ok(Self { engine, folder: folder.into(), kv: Some(kv), index, soundness })
+        let health = state.health().clone();
+        let (index, kv) = health.noted(Self::open(engine.as_ref(), state, folder))?;
+        Ok(Self { engine, folder: folder.into(), kv: Some(kv), index, health })
     }
 
     fn open(engine: &dyn Engine, state: &Tables, folder: &Path) -> Result<(Index, Arc<dyn Kv>), StoreError> {
@@ -96,7 +96,7 @@ impl Export {
                 ended = flow.is_break();
                 flow
             });
-            self.soundness.noted(visited.and_then(|()| wrong.map_or(Ok(()), Err)))?;
+            self.health.noted(visited.and_then(|()| wrong.map_or(Ok(()), Err)))?;
             if ended {
                 return Ok(None);
             }
@@ -142,7 +142,7 @@ pub fn scratch(engine: Arc<dyn Engine>, state: &Tables, dir: &Path) -> Result<Ar
     engine.make_folder(dir)?;
     state.checkpoint(&dir.join(folder_name(FIRST)))?;
     engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
-    Tables::open(engine, dir, Soundness::new())
+    Tables::open(engine, dir, StoreHealth::new())
 }
 
 /// A state on its way in.
@@ -187,7 +187,7 @@ impl Import {
         kv.flush()?;
         drop(kv);
         engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
-        Tables::open(engine, &dir, Soundness::new())
+        Tables::open(engine, &dir, StoreHealth::new())
     }
 }
 

@@ -11,7 +11,7 @@ use crate::index::Index;
 use crate::kv::{Engine, Kind};
 use crate::log::{LogEntry, Tail};
 use crate::mark::{self, MarkRow};
-use crate::{snapshot, state};
+use crate::{snapshot, tables};
 use std::path::Path;
 
 /// What a check has found, in the order in which it looked.
@@ -180,29 +180,29 @@ fn check_log<E: LogEntry>(
 /// The last entry that the state has applied; `None` if it cannot be read.
 fn check_state(engine: &dyn Engine, data_dir: &Path, report: &mut CheckReport) -> Result<Option<u64>, StoreError> {
     let dir = data_dir.join(STATE);
-    let number = match state::current(engine, &dir) {
+    let number = match tables::current(engine, &dir) {
         Ok(number) => number,
         Err(error) => return Ok(report.take::<u64>("the state", Err(error))),
     };
-    let folders: Vec<String> = engine.list(&dir)?.into_iter().filter(|name| name.starts_with(state::FOLDER)).collect();
-    let live = number.map(state::folder_name);
+    let folders: Vec<String> = engine.list(&dir)?.into_iter().filter(|name| name.starts_with(tables::FOLDER)).collect();
+    let live = number.map(tables::folder_name);
     let read = || -> Result<_, StoreError> {
         let Some(live) = &live else {
             return match folders.first() {
-                Some(folder) => Err(state::headless(&dir, folder)),
+                Some(folder) => Err(tables::headless(&dir, folder)),
                 None => Ok((0, Verdict::Absent, "no state was ever made here".to_owned())),
             };
         };
         if !folders.contains(live) {
             return match number {
-                Some(state::FIRST) => Ok((0, Verdict::Absent, format!("{live} is not made yet"))),
-                _ => Err(state::missing(&dir, live)),
+                Some(tables::FIRST) => Ok((0, Verdict::Absent, format!("{live} is not made yet"))),
+                _ => Err(tables::missing(&dir, live)),
             };
         }
         let kv = engine.open_read_only(&dir.join(live), Kind::State)?;
         // The index first: rows of a newer level are not judged.
         let index = Index::load(&kv)?;
-        let rows = state::verify(kv.as_ref())?;
+        let rows = tables::verify(kv.as_ref())?;
         Ok((index.applied, Verdict::Sound, format!("{rows} rows in {live}, applied up to entry {}", index.applied)))
     };
     let applied = report.take("the state", read());

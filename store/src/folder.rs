@@ -17,8 +17,8 @@ use crate::error::StoreError;
 use crate::kv::Engine;
 use crate::log::{FlushBy, Log, LogEntry};
 use crate::snapshot::Snapshots;
-use crate::sound::Soundness;
-use crate::state::Tables;
+use crate::health::StoreHealth;
+use crate::tables::Tables;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,28 +38,28 @@ pub struct Stores<E: LogEntry> {
     /// Snapshots of it.
     pub snapshots: Snapshots,
     /// What is known against them.
-    pub soundness: Soundness,
+    pub health: StoreHealth,
 }
 
 impl<E: LogEntry> Stores<E> {
     /// Opens (or makes) everything in `data_dir` and checks that it fits together.
     pub fn open(engine: Arc<dyn Engine>, data_dir: &Path, flush: FlushBy) -> Result<Self, StoreError> {
-        let soundness = Soundness::new();
-        let log = Log::open(&*engine, &data_dir.join(LOG), flush, soundness.clone())?;
-        let state = Tables::open(Arc::clone(&engine), &data_dir.join(STATE), soundness.clone())?;
-        let snapshots = Snapshots::open(engine, &data_dir.join(SNAPSHOTS), soundness.clone())?;
+        let health = StoreHealth::new();
+        let log = Log::open(&*engine, &data_dir.join(LOG), flush, health.clone())?;
+        let state = Tables::open(Arc::clone(&engine), &data_dir.join(STATE), health.clone())?;
+        let snapshots = Snapshots::open(engine, &data_dir.join(SNAPSHOTS), health.clone())?;
         let ends = Ends {
             log_is_empty: log.last_index().is_none() && log.purged().is_none() && log.vote().is_none(),
             purged: log.purged().map_or(0, |purged| purged.index),
             applied: state.applied_index(),
             snapshot: snapshots.current().map_or(0, |snapshot| snapshot.manifest.applied),
         };
-        soundness.noted(ends.check())?;
+        health.noted(ends.check())?;
         if ends.lacks_snapshot(log.last_index()) {
             tracing::info!(applied = ends.applied, "the state is ahead of the log: a snapshot of it is made");
             snapshots.create(&state)?;
         }
-        Ok(Self { log, state, snapshots, soundness })
+        Ok(Self { log, state, snapshots, health })
     }
 }
 

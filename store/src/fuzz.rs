@@ -8,7 +8,7 @@ use crate::kv::memory::MemoryEngine;
 use crate::kv::{Direction, Engine, Kind, Span, Table};
 use crate::mark::{self, MarkRow, SLOT_BYTES};
 use crate::snapshot::{FileEntry, Manifest};
-use crate::state::Position;
+use crate::tables::Position;
 use crate::{frame, log, table};
 use saltern_wire::codec::Encoded;
 use std::ops::ControlFlow;

@@ -16,7 +16,7 @@
 //!
 //! **Invariants.** [`machine`] is deterministic: equal logs make equal rows, on either engine. Effects of a call and the
 //! position behind them are one batch. The log acknowledges only what is synced. Everything stored is versioned and has a
-//! checksum, of ours or of the engine's blocks; what cannot be read is noted in [`Soundness`] and stops this master instead of
+//! checksum, of ours or of the engine's blocks; what cannot be read is noted in [`StoreHealth`] and stops this master instead of
 //! being served, voted on or sent. What this crate cannot see is a data folder that was put back as a whole.
 //!
 //! **It refuses** to know about tokio, sockets, Raft or the wall clock. Calls block; a caller that must not block uses a
@@ -43,10 +43,10 @@ pub mod pillar;
 pub mod secret;
 mod shares;
 pub mod snapshot;
-mod sound;
-pub mod state;
+mod health;
+pub mod tables;
 mod table;
-mod urgent;
+mod priority;
 pub mod view;
 
 pub use check::{CheckItem, CheckReport, Verdict, check};
@@ -54,7 +54,7 @@ pub use error::StoreError;
 pub use folder::Stores;
 pub use log::{FlushBy, Log, LogEntry};
 pub use snapshot::{Manifest, Receiving, Snapshot, Snapshots};
-pub use sound::Soundness;
-pub use state::{AppliedEntry, Item, Payload, Tables};
+pub use health::StoreHealth;
+pub use tables::{AppliedEntry, Item, Payload, Tables};
 pub use table::chain::Check;
-pub use urgent::go_first;
+pub use priority::raise_priority;

@@ -18,7 +18,7 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{FlushBy, Log, Snapshots, Soundness, Tables};
+use saltern_store::{FlushBy, Log, Snapshots, StoreHealth, Tables};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::io::{Address, Io, Link, TransportError};
 use saltern_wire::job::Job;
@@ -133,11 +133,11 @@ impl SingleMaster {
 
 async fn start_group(mesh: &Arc<Mesh>, io: &Io) -> Group {
     let engine = Arc::new(MemoryEngine::new());
-    let log = Log::open(&*engine, Path::new("/log"), FlushBy::Caller, Soundness::new());
+    let log = Log::open(&*engine, Path::new("/log"), FlushBy::Caller, StoreHealth::new());
     let log = log.expect("the log is new");
-    let tables = Tables::open(engine.clone(), Path::new("/state"), Soundness::new());
+    let tables = Tables::open(engine.clone(), Path::new("/state"), StoreHealth::new());
     let tables = tables.expect("the tables are new");
-    let snapshots = Snapshots::open(engine, Path::new("/snapshots"), Soundness::new());
+    let snapshots = Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new());
     let snapshots = Arc::new(snapshots.expect("the directory is new"));
 
     let machine = Machine::new(tables, snapshots, DiskWork::InPlace, Space::endless(ID));

@@ -38,7 +38,7 @@ use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::MasterCredentials;
 use saltern_store::command::{Effect, Proposal};
 use saltern_store::kv::Engine;
-use saltern_store::{FlushBy, Soundness, StoreError, Stores};
+use saltern_store::{FlushBy, StoreHealth, StoreError, Stores};
 use saltern_wire::RequestId;
 use saltern_wire::api::member::{MemberAnswer, MemberRequest, TransferAnswer, TransferRequest};
 use saltern_wire::crypto::Signed;
@@ -139,7 +139,7 @@ pub struct Node {
     /// The cluster settings that this master's configuration sets.
     pub configured_settings: ConfiguredSettings,
     data_dir: PathBuf,
-    soundness: Soundness,
+    health: StoreHealth,
     tasks: TaskTracker,
     stop: CancellationToken,
     core_stop: CancellationToken,
@@ -156,7 +156,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         let (tasks, stop, core_stop) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
         let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
-        let (group, service, mesh, soundness) = within(edges.group_on.as_ref(), starting).await?;
+        let (group, service, mesh, health) = within(edges.group_on.as_ref(), starting).await?;
         let Edges { io, repositories, sessions_on, connections_max, .. } = edges;
         let truth = Truth::new(
             credentials.master,
@@ -251,7 +251,7 @@ impl Node {
             drill: config.drill,
             configured_settings: config.configured_settings,
             data_dir: config.data_dir,
-            soundness,
+            health,
             tasks,
             stop,
             core_stop,
@@ -264,13 +264,13 @@ impl Node {
     pub async fn failed(&self) -> NodeError {
         let mut leader_changes = self.truth.group().leader_changes();
         loop {
-            if let Some(cause) = self.soundness.cause() {
+            if let Some(cause) = self.health.cause() {
                 return NodeError::Corrupt(cause);
             }
-            if let Some(cause) = self.soundness.newer() {
+            if let Some(cause) = self.health.newer() {
                 return NodeError::Newer(cause);
             }
-            if let Some(cause) = self.soundness.failure() {
+            if let Some(cause) = self.health.failure() {
                 return NodeError::Disk(cause);
             }
             if let Some(cause) = self.truth.group().stopped() {
@@ -366,9 +366,9 @@ async fn start_group(
     credentials: &Credentials,
     tasks: &TaskTracker,
     stop: &CancellationToken,
-) -> Result<(Group, Arc<MasterService>, Arc<Mesh>, Soundness), StartError> {
+) -> Result<(Group, Arc<MasterService>, Arc<Mesh>, StoreHealth), StartError> {
     let engine = Arc::clone(&edges.engine);
-    let Stores { log, state, snapshots, soundness } = Stores::open(engine, &config.data_dir, edges.flush)?;
+    let Stores { log, state, snapshots, health } = Stores::open(engine, &config.data_dir, edges.flush)?;
     let snapshots = Arc::new(snapshots);
     let directory = newest_directory(state.directory(), credentials)?;
     let answer_on = edges.disk_work.runtime().cloned();
@@ -382,7 +382,7 @@ async fn start_group(
         group.follow(machine.tables().settings().timing.timing());
     }
     let started = Group::start(credentials.master, group, Arc::clone(&mesh), log, machine, clock).await;
-    let (group, raft) = match (started, soundness.cause()) {
+    let (group, raft) = match (started, health.cause()) {
         (Ok(started), _) => started,
         (Err(_), Some(cause)) => return Err(StartError::Corrupt(cause)),
         (Err(error), None) => return Err(error.into()),
@@ -391,7 +391,7 @@ async fn start_group(
     service.admit(directory.masters.iter().map(|master| master.id).collect());
     let answering: Arc<dyn MeshService> = Arc::clone(&service) as Arc<dyn MeshService>;
     serve(&*edges.mesh, &config.bind.mesh, answering, answer_on, tasks, stop.clone()).await?;
-    Ok((group, service, mesh, soundness))
+    Ok((group, service, mesh, health))
 }
 
 /// Follows the room on the disk.

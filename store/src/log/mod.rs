@@ -17,7 +17,7 @@
 //! comes back behind its mark is corrupt. The mark is written after each group, and synced when the log pauses or after a few groups.
 //!
 //! **It refuses** to go on after a failed write or sync, because the disk's content is then unknown, or once any of this copy is
-//! suspect ([`Soundness`]): every callback gets an error from then on, and the master stops. A process that has not ended seconds
+//! suspect ([`StoreHealth`]): every callback gets an error from then on, and the master stops. A process that has not ended seconds
 //! after a failed write is aborted.
 
 mod size;
@@ -26,7 +26,7 @@ mod writer;
 use crate::error::StoreError;
 use crate::kv::{Direction, Engine, Kv, Pressure, Span, Table};
 use crate::mark::{self, Mark, MarkRow};
-use crate::sound::Soundness;
+use crate::health::StoreHealth;
 use crate::table::{log_index, log_key};
 use crate::{frame, table};
 use saltern_wire::cast;
@@ -110,17 +110,17 @@ pub(crate) struct Tail<E> {
 
 impl<E: LogEntry> Log<E> {
     /// Opens (or makes) the log in `dir`, with its mark beside it, and checks every entry in it and both against each other.
-    /// What turns out to be corrupt, now or later, is noted in `soundness`.
-    pub fn open(engine: &dyn Engine, dir: &Path, flush: FlushBy, soundness: Soundness) -> Result<Self, StoreError> {
-        let opened = Self::open_checked(engine, dir, flush, &soundness);
-        soundness.noted(opened)
+    /// What turns out to be corrupt, now or later, is noted in `health`.
+    pub fn open(engine: &dyn Engine, dir: &Path, flush: FlushBy, health: StoreHealth) -> Result<Self, StoreError> {
+        let opened = Self::open_checked(engine, dir, flush, &health);
+        health.noted(opened)
     }
 
     fn open_checked(
         engine: &dyn Engine,
         dir: &Path,
         flush: FlushBy,
-        soundness: &Soundness,
+        health: &StoreHealth,
     ) -> Result<Self, StoreError> {
         let kv = engine.open_log(dir)?;
         let (tail, standing) = Tail::load(kv.as_ref())?;
@@ -139,7 +139,7 @@ impl<E: LogEntry> Log<E> {
             None if standing.is_empty() => Mark::create(engine, &path)?,
             None => return Err(mark::missing(&path)),
         };
-        Ok(Self { writer: Writer::start(kv, dir, tail, (mark, standing), flush, soundness)? })
+        Ok(Self { writer: Writer::start(kv, dir, tail, (mark, standing), flush, health)? })
     }
 
     /// Adds entries behind the last one; `done` is called when they are durable. They are readable at once.
@@ -171,7 +171,7 @@ impl<E: LogEntry> Log<E> {
 
     /// Entries of `range` that there are, in order, at least one if there is any, then as many as fit `bytes_max`.
     pub fn read(&self, range: impl RangeBounds<u64>, bytes_max: Option<usize>) -> Result<Vec<E>, StoreError> {
-        self.writer.soundness().noted(self.read_checked(range, bytes_max))
+        self.writer.health().noted(self.read_checked(range, bytes_max))
     }
 
     /// Whether reading from `index` on needs no disk.

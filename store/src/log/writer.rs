@@ -5,9 +5,9 @@ use super::{Done, FlushBy, LogEntry, Tail};
 use crate::error::StoreError;
 use crate::kv::{Batch, Key, Kv, Table};
 use crate::mark::{self, Mark, MarkRow};
-use crate::sound::Soundness;
+use crate::health::StoreHealth;
 use crate::table::{log_end, log_key};
-use crate::urgent::go_first;
+use crate::priority::raise_priority;
 use crate::{frame, table};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use saltern_wire::fault_point;
@@ -93,7 +93,7 @@ impl<E> Queue<E> {
 struct Shared<E> {
     kv: Arc<dyn Kv>,
     dir: PathBuf,
-    soundness: Soundness,
+    health: StoreHealth,
     /// What the mark will say when the next group is synced; the thread that writes a group holds it.
     standing: Mutex<MarkRow>,
     mark: Mutex<Mark>,
@@ -115,7 +115,7 @@ impl<E: LogEntry> Writer<E> {
         tail: Tail<E>,
         marked: (Mark, MarkRow),
         flush: FlushBy,
-        soundness: &Soundness,
+        health: &StoreHealth,
     ) -> Result<Arc<Self>, StoreError> {
         let (mark, standing) = marked;
         let queue =
@@ -123,7 +123,7 @@ impl<E: LogEntry> Writer<E> {
         let shared = Arc::new(Shared {
             kv,
             dir: dir.into(),
-            soundness: soundness.clone(),
+            health: health.clone(),
             mark: Mutex::new(mark),
             standing: Mutex::new(standing),
             queue: Mutex::new(queue),
@@ -135,7 +135,7 @@ impl<E: LogEntry> Writer<E> {
                 let shared = shared.clone();
                 let spawned = std::thread::Builder::new().name("log-writer".into()).spawn(move || {
                     // Everything that is committed waits for this thread of a majority.
-                    go_first();
+                    raise_priority();
                     if let Err(error) = shared.run() {
                         shared.end(&error);
                     }
@@ -150,8 +150,8 @@ impl<E: LogEntry> Writer<E> {
         self.shared.kv.as_ref()
     }
 
-    pub(super) fn soundness(&self) -> &Soundness {
-        &self.shared.soundness
+    pub(super) fn health(&self) -> &StoreHealth {
+        &self.shared.health
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Queue<E>> {
@@ -160,7 +160,7 @@ impl<E: LogEntry> Writer<E> {
 
     /// Queues `op`. The caller has put its effect into the tail under the same lock.
     pub(super) fn queue(&self, mut queue: MutexGuard<'_, Queue<E>>, op: Op, synced: bool, done: Option<Done>) {
-        if queue.broken || self.shared.soundness.is_lost() {
+        if queue.broken || self.shared.health.is_lost() {
             drop(queue);
             return done.into_iter().for_each(|done| done(Err(StoreError::Broken.into())));
         }
@@ -285,7 +285,7 @@ impl<E: LogEntry> Shared<E> {
     /// Nothing is written any more. Returns what the error says.
     fn fail(&self, error: &StoreError) -> String {
         self.queue.lock().broken = true;
-        self.soundness.fail(error);
+        self.health.fail(error);
         error.to_string()
     }
 

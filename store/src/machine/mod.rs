@@ -25,7 +25,7 @@ mod master;
 mod mine;
 mod minion;
 mod orphan;
-mod patrol;
+mod scrub;
 mod pillar;
 mod record;
 mod force_new_cluster;

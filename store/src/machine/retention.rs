@@ -9,7 +9,7 @@
 //! Everything recorded for a job stands under its jid, so that neighbours go together: a run of due jobs is one removal of a
 //! range in each table, whether it has one job or thousands with a million returns. A job is due when the bucket of time in
 //! which it was done is over for as long as results are kept; a bucket is a twenty-fourth of that, so that removals stay few
-//! for ever. What is left of a removed range on the disk is the business of [`crate::state::Tables::reclaim`].
+//! for ever. What is left of a removed range on the disk is the business of [`crate::tables::Tables::reclaim`].
 //!
 //! **Invariants.** No job goes before its time, and none that is held stands inside of a run. One tick forgets a bounded number
 //! of jobs; what is left over is still due at the next one.

@@ -2,7 +2,7 @@
 //!
 //! Only a tick ends anything, and each tick does a bounded piece of it: what is left over is still due at the next one.
 
-use super::{REQUEST_KEPT, Stop, Tx, access, audit, enrolment, job, key, master, orphan, patrol, retention, batch};
+use super::{REQUEST_KEPT, Stop, Tx, access, audit, enrolment, job, key, master, orphan, scrub, retention, batch};
 use crate::command::Reply;
 use crate::error::StoreError;
 use crate::index::Index;
@@ -50,7 +50,7 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
     look_ahead(tx)?;
     audit::forget(tx)?;
     super::files::prune(tx)?;
-    patrol::walk(tx)?;
+    scrub::walk(tx)?;
     Ok(Reply::Done)
 }
 

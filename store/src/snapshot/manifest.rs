@@ -4,7 +4,7 @@ use super::MANIFEST_BYTES_MAX;
 use crate::error::StoreError;
 use crate::frame;
 use crate::kv::Engine;
-use crate::state::Position;
+use crate::tables::Position;
 use saltern_wire::codec::Encoded;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -21,8 +21,8 @@ pub use receive::{MissingPiece, Receiving};
 use crate::archive::Export;
 use crate::error::StoreError;
 use crate::kv::{Engine, Kind};
-use crate::sound::Soundness;
-use crate::state::{self, Position, Tables};
+use crate::health::StoreHealth;
+use crate::tables::{self, Position, Tables};
 use parking_lot::Mutex;
 use saltern_wire::fault_point;
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ struct Shared {
     held: Mutex<BTreeMap<String, usize>>,
     /// Exports so far: each has a folder of its own.
     exports: AtomicU64,
-    soundness: Soundness,
+    health: StoreHealth,
 }
 
 /// Keeps a snapshot from being removed while it is read.
@@ -99,13 +99,13 @@ impl Drop for Held {
 impl Snapshots {
     /// Opens (or makes) the folder, finds the newest whole snapshots in it and removes everything that is neither one of
     /// them nor an unfinished reception. The newest one must be whole: the log was purged because of it. What turns out to be
-    /// corrupt, now or later, is noted in `soundness`.
-    pub fn open(engine: Arc<dyn Engine>, dir: &Path, soundness: Soundness) -> Result<Self, StoreError> {
-        let opened = Self::open_whole(engine, dir, soundness.clone());
-        soundness.noted(opened)
+    /// corrupt, now or later, is noted in `health`.
+    pub fn open(engine: Arc<dyn Engine>, dir: &Path, health: StoreHealth) -> Result<Self, StoreError> {
+        let opened = Self::open_whole(engine, dir, health.clone());
+        health.noted(opened)
     }
 
-    fn open_whole(engine: Arc<dyn Engine>, dir: &Path, soundness: Soundness) -> Result<Self, StoreError> {
+    fn open_whole(engine: Arc<dyn Engine>, dir: &Path, health: StoreHealth) -> Result<Self, StoreError> {
         engine.make_folder(dir)?;
         let mut found = Vec::new();
         for name in engine.list(dir)? {
@@ -122,7 +122,7 @@ impl Snapshots {
             writing: Mutex::default(),
             held: Mutex::default(),
             exports: AtomicU64::new(0),
-            soundness,
+            health,
         };
         let snapshots = Self { shared: Arc::new(shared) };
         snapshots.engine().remove(&dir.with_file_name(EXPORTS))?;
@@ -155,10 +155,10 @@ impl Snapshots {
         self.engine().remove(&making)?;
         state.checkpoint(&making)?;
         let verified = self.engine().open_read_only(&making, Kind::State).and_then(|kv| {
-            state::verify(kv.as_ref())?;
-            state::standing_of(&kv)
+            tables::verify(kv.as_ref())?;
+            tables::standing_of(&kv)
         });
-        let standing = self.shared.soundness.noted(verified)?;
+        let standing = self.shared.health.noted(verified)?;
         let mut files = Vec::new();
         for name in self.engine().list(&making)? {
             let (len, digest) = digest(self.engine(), &making.join(&name))?;
@@ -204,7 +204,7 @@ impl Snapshots {
             // Once per file and receiver: what has gone bad since it was made must not travel. The receiver would refuse it,
             // and ask again.
             let checked = check_file(self.engine(), &self.path(id), id, entry);
-            self.shared.soundness.noted(checked)?;
+            self.shared.health.noted(checked)?;
         }
         self.engine().read_file(&self.path(id).join(file), offset, len)
     }

@@ -7,7 +7,7 @@
 //!
 //! Two replicas that have applied the same entries have the same hash, or one of them is not what its entries say: a wrong row
 //! that any later command read, a defect of a machine, or builds that do not agree. What no command reads is read by the
-//! patrol ([`crate::machine`]'s ticks): so many rows a tick, in turn, go into the hash as well.
+//! scrub ([`crate::machine`]'s ticks): so many rows a tick, in turn, go into the hash as well.
 //!
 //! **Invariants.** How entries are grouped into calls does not show. The hash begins with the first entry.
 //! It stands in the state, in its snapshots and in what describes them, so that a replica that comes
@@ -128,7 +128,7 @@ impl Trace {
         self.add(b'c', table, &span.start, span.end.as_deref().unwrap_or_default());
     }
 
-    /// The patrol has read a row.
+    /// The scrub has read a row.
     pub(crate) fn read(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.add(b'r', table, key, value);
     }

@@ -21,8 +21,8 @@ pub(crate) const LEVEL: &str = "level";
 pub(crate) const CHAIN: &str = "chain";
 /// The hash at some of the newest entries.
 pub(crate) const CHECKS: &str = "checks";
-/// Where the patrol goes on: a table's place in its round, and a key.
-pub(crate) const PATROL: &str = "patrol";
+/// Where the scrub goes on: a table's place in its round, and a key.
+pub(crate) const SCRUB: &str = "patrol";
 /// Last applied position, opaque.
 pub(crate) const POSITION: &str = "position";
 /// Last membership, opaque.
@@ -107,7 +107,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         CHAIN => Err(StoreError::corrupt("the state's chain hash", "it does not have 32 bytes")),
         CHECKS => chain::parse_checks(row).map(drop),
         // Any position is one to go on from.
-        PATROL => Ok(()),
+        SCRUB => Ok(()),
         NEWEST_JOB => parse_jid(row).map(drop),
         SETTINGS => super::decode::<SettingsRow>(Table::Meta, row).map(drop),
         CA => super::decode::<CaRow>(Table::Meta, row).map(drop),

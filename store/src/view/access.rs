@@ -3,7 +3,7 @@
 use crate::command::{Command, CommandError};
 use crate::error::StoreError;
 use crate::machine::access;
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::access::AccessRow;
 use crate::table::timeline::{self, Due};
 use saltern_wire::LogicalTime;

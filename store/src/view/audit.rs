@@ -4,7 +4,7 @@ use crate::command::Command;
 use crate::error::StoreError;
 use crate::kv::Direction;
 use crate::machine::audit::describe;
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::audit;
 use saltern_wire::audit::{AuditEntry, AuditHead};
 use std::ops::ControlFlow;

@@ -3,7 +3,7 @@
 use crate::error::StoreError;
 use crate::index::{Index, OpenJob};
 use crate::kv::Kv;
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::job::{self, JobRow};
 use roaring::RoaringBitmap;
 use saltern_wire::cast;

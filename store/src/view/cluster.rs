@@ -3,7 +3,7 @@
 use crate::command::{Applied, Reply};
 use crate::error::StoreError;
 use crate::machine;
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::request::Answer;
 use crate::table::{job, master, meta, request};
 use saltern_wire::crypto::threshold::Custody;

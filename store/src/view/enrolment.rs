@@ -1,7 +1,7 @@
 //! What lets new minions in.
 
 use crate::error::StoreError;
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::enrolment;
 use saltern_wire::access::TokenId;
 use saltern_wire::enrolment::Enrolment;

@@ -1,6 +1,6 @@
 //! Environments of files and pillar, and their usable revisions.
 
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::environment::EnvironmentRow;
 use saltern_wire::environment::EnvironmentRecord;
 use saltern_wire::fetch::Revisions;

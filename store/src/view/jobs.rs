@@ -3,7 +3,7 @@
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::{Kv, Table};
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::{job, returns};
 use crate::view::batch;
 use roaring::RoaringBitmap;

@@ -2,7 +2,7 @@
 
 use crate::command::CommandError;
 use crate::error::StoreError;
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::{machine, table};
 use roaring::RoaringBitmap;
 use saltern_wire::key::KeyRecord;

@@ -1,7 +1,7 @@
 //! Grains and mine data.
 
 use crate::error::StoreError;
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::overlay::Read;
 use crate::table::{facts, mine, pillar};
 use roaring::RoaringBitmap;

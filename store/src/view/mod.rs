@@ -23,7 +23,7 @@ pub use minions::FactsRecord;
 pub use batch::Offers;
 pub use targets::{MineReader, SelectError};
 
-use crate::state::Tables;
+use crate::tables::Tables;
 use saltern_wire::Revision;
 
 impl Tables {

@@ -2,7 +2,7 @@
 
 use crate::error::StoreError;
 use crate::pillar::SealedSecret;
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::{facts, pillar};
 use saltern_wire::pillar::{Labels, set_labels};
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal};

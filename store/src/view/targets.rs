@@ -4,7 +4,7 @@
 //! [`Tables::at_one_revision`] nor, with a full budget, on the threads of an async runtime.
 
 use crate::error::StoreError;
-use crate::state::Tables;
+use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::access::Sight;
 use saltern_wire::mine::MineEntry;

@@ -3,7 +3,7 @@
 use crate::world::{Bench, World, accept, digest, bootstrap, job, mine, outcome, parts, record, set, sign, submit, take};
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::kv::{Batch, Direction, Span, Table};
-use saltern_store::{Item, Payload, Snapshots, Soundness, Tables};
+use saltern_store::{Item, Payload, Snapshots, StoreHealth, Tables};
 use saltern_wire::{JobId, LogicalTime};
 use serde_json::json;
 
@@ -36,7 +36,7 @@ fn engine_grouping_and_restarts_do_not_show() {
         let items = life(&mut writer);
         for group in [1, 7, items.len()] {
             let dir = bench.dir(&format!("grouped-{group}"));
-            let open = || Tables::open(bench.engine.clone(), &dir, Soundness::new()).unwrap();
+            let open = || Tables::open(bench.engine.clone(), &dir, StoreHealth::new()).unwrap();
             let mut state = open();
             for (number, items) in items.chunks(group).enumerate() {
                 state.apply(items).unwrap();
@@ -77,7 +77,7 @@ fn bend(bench: &Bench, table: Table, number: usize) {
 }
 
 #[test]
-fn a_row_that_no_command_reads_shows_within_one_round_of_the_patrol() {
+fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
     for (table, number) in [(Table::Returns, 5), (Table::Mine, 0), (Table::Progress, 11), (Table::Requests, 0)] {
         for bench in Bench::both() {
             let sound = Bench::memory();
@@ -92,10 +92,10 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_patrol() {
                 world.state.flush().unwrap();
             }
             let [bent, sound] = &mut worlds;
-            let soundness = Soundness::new();
-            bent.state = Tables::open(Bench::memory().engine, &bench.dir("elsewhere"), soundness.clone()).unwrap();
+            let health = StoreHealth::new();
+            bent.state = Tables::open(Bench::memory().engine, &bench.dir("elsewhere"), health.clone()).unwrap();
             bend(&bench, table, number);
-            bent.state = Tables::open(bench.engine.clone(), &bench.dir("state"), soundness.clone()).unwrap();
+            bent.state = Tables::open(bench.engine.clone(), &bench.dir("state"), health.clone()).unwrap();
             let mut differ = false;
             for _ in 0..4 {
                 for world in [&mut *bent, &mut *sound] {
@@ -107,9 +107,9 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_patrol() {
                 differ |= newest(bent) != newest(sound);
             }
             assert!(differ, "{}: a bent row of {} stays unnoticed", bench.name, table.name());
-            assert_eq!(soundness.cause(), None, "its checksums fit: only the others tell");
+            assert_eq!(health.cause(), None, "its checksums fit: only the others tell");
             bent.state.differs("its hash at entry 9 is another one");
-            assert!(soundness.cause().unwrap().contains("entry 9"));
+            assert!(health.cause().unwrap().contains("entry 9"));
             assert!(bent.state.jobs(None, 1, false).is_err(), "nothing of it is served");
         }
     }
@@ -121,10 +121,10 @@ fn the_hash_travels_with_a_snapshot() {
         let mut from = World::new(&source);
         let items = life(&mut from);
         from.state.apply(&items).unwrap();
-        let sending = Snapshots::open(source.engine.clone(), &source.dir("snapshots"), Soundness::new()).unwrap();
+        let sending = Snapshots::open(source.engine.clone(), &source.dir("snapshots"), StoreHealth::new()).unwrap();
         let made = sending.create(&from.state).unwrap();
         assert!(made.manifest.chain.is_some());
-        let receiving = Snapshots::open(target.engine.clone(), &target.dir("snapshots"), Soundness::new()).unwrap();
+        let receiving = Snapshots::open(target.engine.clone(), &target.dir("snapshots"), StoreHealth::new()).unwrap();
         let incoming = receiving.receive(made.manifest.clone()).unwrap();
         for piece in incoming.missing().unwrap() {
             let bytes = sending.read_chunk(&made.manifest.id, &piece.file, 0, 1 << 24).unwrap();
@@ -142,7 +142,7 @@ fn the_hash_travels_with_a_snapshot() {
 }
 
 #[test]
-fn the_patrol_comes_round() {
+fn the_scrub_comes_round() {
     let mut world = World::new(&Bench::memory());
     world.run(bootstrap()).unwrap();
     for number in 0..600 {

@@ -5,7 +5,7 @@ use crate::world::{BEGIN, Bench, World, digest, outcome, parts, record};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::{Engine, FixedFile, Kind, Kv};
-use saltern_store::{Manifest, Snapshots, Soundness, StoreError, Tables};
+use saltern_store::{Manifest, Snapshots, StoreHealth, StoreError, Tables};
 use saltern_wire::LogicalTime;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -117,14 +117,14 @@ impl Machine {
     }
 
     fn state(&self, engine: &Arc<dyn Engine>) -> Arc<Tables> {
-        Tables::open(engine.clone(), &at("state"), Soundness::new()).unwrap()
+        Tables::open(engine.clone(), &at("state"), StoreHealth::new()).unwrap()
     }
 }
 
 /// Receives and installs everything; stops at the first error.
 fn take_over(engine: &Arc<dyn Engine>, from: &Snapshots, manifest: &Manifest) -> Result<(), StoreError> {
-    let state = Tables::open(engine.clone(), &at("state"), Soundness::new())?;
-    let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), Soundness::new())?;
+    let state = Tables::open(engine.clone(), &at("state"), StoreHealth::new())?;
+    let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new())?;
     let whole = snapshots.current().filter(|current| current.manifest == *manifest);
     let snapshot = match whole {
         Some(snapshot) => snapshot,
@@ -147,7 +147,7 @@ fn receiving_and_installing_survive_a_power_cut_at_every_step() {
     source.enrol(&["new1"]);
     let jid = source.open(0, &[1]);
     source.run(record(1, parts(jid, &outcome(&"x".repeat(5000), true)))).unwrap();
-    let sending = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), Soundness::new()).unwrap();
+    let sending = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
     let manifest = sending.create(&source.state).unwrap().manifest;
     let new = digest(&source.state);
     let old = {
@@ -178,16 +178,16 @@ fn making_a_snapshot_survives_a_power_cut_at_every_step() {
     for steps in 0.. {
         let machine = Machine::new();
         let engine = machine.plain();
-        let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), Soundness::new()).unwrap();
+        let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new()).unwrap();
         let mut world =
             World { state: machine.state(&engine), next: 5, now: LogicalTime::from_unix_micros(BEGIN + 99) };
         let first = snapshots.create(&world.state).unwrap();
         world.run(Command::Tick).unwrap();
         let failing = machine.failing_after(steps);
-        let second = Snapshots::open(failing, &at("snapshots"), Soundness::new())
+        let second = Snapshots::open(failing, &at("snapshots"), StoreHealth::new())
             .and_then(|snapshots| snapshots.create(&world.state));
         machine.disk.crash();
-        let held = Snapshots::open(machine.plain(), &at("snapshots"), Soundness::new()).unwrap().current().unwrap();
+        let held = Snapshots::open(machine.plain(), &at("snapshots"), StoreHealth::new()).unwrap().current().unwrap();
         match second {
             Ok(second) => {
                 assert_eq!(held, second);

@@ -8,7 +8,7 @@ use crate::world::{
     id, job, mine, outcome, parts, public_key, record, reject, set, sign, submit, take,
 };
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand, Proposal};
-use saltern_store::{Snapshots, Soundness};
+use saltern_store::{Snapshots, StoreHealth};
 use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, MasterId, RequestId};
 use serde_json::json;
@@ -116,7 +116,7 @@ fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
     let path = here("fixtures").join("state-1.bin");
     let live = bench.dir("state").join("state-1");
     if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
-        let snapshots = Snapshots::open(made.engine.clone(), &made.dir("snapshots"), Soundness::new()).unwrap();
+        let snapshots = Snapshots::open(made.engine.clone(), &made.dir("snapshots"), StoreHealth::new()).unwrap();
         let made = snapshots.create(&world.state).unwrap();
         let file = &made.manifest.files[0];
         let bytes = snapshots.read_chunk(&made.manifest.id, &file.name, 0, 1 << 24).unwrap();

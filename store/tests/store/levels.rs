@@ -3,7 +3,7 @@
 use crate::entry::{Entry, OF_A_NEWER_BUILD, entries};
 use crate::world::{Bench, World, deliver, bootstrap_at, outcome, parts, record, take};
 use saltern_store::command::{Command, Reply};
-use saltern_store::{FlushBy, Log, LogEntry, Soundness, StoreError, Tables, Verdict};
+use saltern_store::{FlushBy, Log, LogEntry, StoreHealth, StoreError, Tables, Verdict};
 use saltern_wire::job::{Progress, Recorded};
 use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED};
 use std::sync::mpsc;
@@ -55,21 +55,21 @@ fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
 #[test]
 fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
     for bench in Bench::both() {
-        let soundness = Soundness::new();
+        let health = StoreHealth::new();
         let mut world = World::new(&bench);
         world.run(bootstrap_at(LEVEL)).unwrap();
         world.state.flush().unwrap();
         world.state = {
             drop(world.state);
-            Tables::open(bench.engine.clone(), &bench.dir("state"), soundness.clone()).unwrap()
+            Tables::open(bench.engine.clone(), &bench.dir("state"), health.clone()).unwrap()
         };
         let item = world.item(Command::Level { level: LEVEL + 1 });
         let refused = world.state.apply(&[item]).unwrap_err();
         assert!(matches!(refused, StoreError::Newer(_)), "{}: {refused}", bench.name);
-        let said = soundness.newer().unwrap();
+        let said = health.newer().unwrap();
         let expect = format!("feature level {}", LEVEL + 1);
         assert!(said.contains(&expect) && said.contains("log entry 2") && said.contains("Nothing is"), "{said}");
-        assert_eq!((soundness.cause(), soundness.failure()), (None, None), "nothing is wrong with the data");
+        assert_eq!((health.cause(), health.failure()), (None, None), "nothing is wrong with the data");
         let tick = world.item(Command::Tick);
         assert!(matches!(world.state.apply(&[tick]), Err(StoreError::Broken)), "nothing behind it is applied");
     }
@@ -79,7 +79,7 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
 fn a_log_of_a_newer_build_is_refused_by_name() {
     for bench in Bench::both() {
         let dir = bench.dir("log");
-        let open = || Log::<Entry>::open(&*bench.engine, &dir, FlushBy::Caller, Soundness::new());
+        let open = || Log::<Entry>::open(&*bench.engine, &dir, FlushBy::Caller, StoreHealth::new());
         let log = open().unwrap();
         let (sender, durable) = mpsc::channel();
         let mut kept = entries(1..=3);

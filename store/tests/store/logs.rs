@@ -5,7 +5,7 @@ use crate::world::Bench;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::{Batch, Direction, Engine, Span, Table};
 use saltern_store::log::Done;
-use saltern_store::{FlushBy, Log, Soundness, StoreError};
+use saltern_store::{FlushBy, Log, StoreHealth, StoreError};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -38,7 +38,7 @@ fn each(mut test: impl FnMut(&Bench, FlushBy)) {
 }
 
 fn open(bench: &Bench, flush: FlushBy) -> Log<Entry> {
-    Log::open(bench.engine.as_ref(), &bench.dir("log"), flush, Soundness::new()).unwrap()
+    Log::open(bench.engine.as_ref(), &bench.dir("log"), flush, StoreHealth::new()).unwrap()
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn a_flipped_bit_is_found_when_the_log_is_opened() {
         drop(log);
         let (engine, dir) = (bench.engine.as_ref(), bench.dir("log"));
         let reopen = || {
-            Log::<Entry>::open(engine, &dir, FlushBy::Caller, Soundness::new())
+            Log::<Entry>::open(engine, &dir, FlushBy::Caller, StoreHealth::new())
                 .err()
                 .map(|error| (error.to_string(), error))
         };
@@ -237,7 +237,7 @@ fn a_flipped_bit_is_found_when_the_log_is_opened() {
 fn a_crash_keeps_what_was_acknowledged() {
     let disk = MemoryEngine::new();
     let dir = Path::new("m/log");
-    let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, Soundness::new()).unwrap();
+    let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
     let (done, heard) = reports();
     log.append(entries(1..=3), done(0));
     log.save_vote(b"vote".to_vec(), done(1));
@@ -247,7 +247,7 @@ fn a_crash_keeps_what_was_acknowledged() {
     let (sender, failed) = channel();
     log.append(vec![entry(4)], Box::new(move |result| sender.send(result.is_err()).unwrap()));
     assert!(failed.recv().unwrap(), "nothing is acknowledged after the crash");
-    let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, Soundness::new()).unwrap();
+    let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
     assert_eq!(log.read(.., None).unwrap(), entries(1..=3));
     assert_eq!(log.vote(), Some(b"vote".to_vec()));
     assert_eq!(log.committed(), None, "the committed position is not synced");

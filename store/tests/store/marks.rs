@@ -5,13 +5,13 @@ use crate::world::Bench;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::log::Done;
-use saltern_store::{FlushBy, Log, Soundness, StoreError};
+use saltern_store::{FlushBy, Log, StoreHealth, StoreError};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 
 /// Opens the log of `dir`.
 fn open(engine: &dyn Engine, dir: &Path, flush: FlushBy) -> Result<Log<Entry>, StoreError> {
-    Log::open(engine, &dir.join("log"), flush, Soundness::new())
+    Log::open(engine, &dir.join("log"), flush, StoreHealth::new())
 }
 
 /// Performs one write and waits for it.
@@ -36,11 +36,11 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 fn refused(engine: &dyn Engine, dir: &Path) -> String {
-    let soundness = Soundness::new();
-    let opened = Log::<Entry>::open(engine, &dir.join("log"), FlushBy::Caller, soundness.clone());
+    let health = StoreHealth::new();
+    let opened = Log::<Entry>::open(engine, &dir.join("log"), FlushBy::Caller, health.clone());
     let error = opened.err().expect("it is refused");
     assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
-    assert_eq!(soundness.cause(), Some(error.to_string()), "and noted");
+    assert_eq!(health.cause(), Some(error.to_string()), "and noted");
     error.to_string()
 }
 

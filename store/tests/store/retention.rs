@@ -5,7 +5,7 @@
 
 use crate::world::{Bench, World, accept, bootstrap, id, job, outcome, parts, sign, submit};
 use saltern_store::command::{Command, JobCommand};
-use saltern_store::{Item, Snapshots, Soundness, Tables};
+use saltern_store::{Item, Snapshots, StoreHealth, Tables};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
 use std::path::Path;
@@ -122,7 +122,7 @@ fn a_million_returns_come_and_go() {
 
     let (begin, snapshots) = (now(), bench.dir("snapshots"));
     let made =
-        Snapshots::open(bench.engine.clone(), &snapshots, Soundness::new()).unwrap().create(&world.state).unwrap();
+        Snapshots::open(bench.engine.clone(), &snapshots, StoreHealth::new()).unwrap().create(&world.state).unwrap();
     let snapshot = now().saturating_sub(begin);
     drop(world.state);
     let begin = now();

@@ -173,7 +173,7 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
 #[test]
 fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     let data = Data::new();
-    let Stores { snapshots, soundness, .. } = open(data.dir.path()).unwrap();
+    let Stores { snapshots, health, .. } = open(data.dir.path()).unwrap();
     let current = snapshots.current().unwrap();
     let folder = data.dir.path().join("snapshots").join(&current.manifest.id);
     let (path, len) = largest(&folder, ".sst");
@@ -182,7 +182,7 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     flip(&path, len / 2, 1);
     let refused = snapshots.read_chunk(&current.manifest.id, &name, 0, 100).unwrap_err();
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
-    assert!(soundness.cause().is_some_and(|cause| cause.contains(&name)), "and it is noted");
+    assert!(health.cause().is_some_and(|cause| cause.contains(&name)), "and it is noted");
     let report = verify(data.dir.path());
     let item = report.items.iter().find(|item| item.name.contains(&current.manifest.id)).unwrap();
     assert_eq!(item.verdict, Verdict::Corrupt, "{item:?}");
@@ -198,7 +198,7 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
 fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
     let data = Data::new();
     // A range of rows that is gone, with its bytes still in a table below: they are checked as well.
-    let Stores { state, snapshots, soundness, .. } = open(data.dir.path()).unwrap();
+    let Stores { state, snapshots, health, .. } = open(data.dir.path()).unwrap();
     let next = state.applied_index() + 1;
     let mut world = World { state, next, now: LogicalTime::from_unix_micros(crate::world::BEGIN + 1) };
     world.run(Command::Tick).unwrap();
@@ -211,11 +211,11 @@ fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
         assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
         flip(&path, len / 10, 3);
         world.now = world.now.plus(std::time::Duration::from_secs(1));
-        if soundness.cause().is_some() {
+        if health.cause().is_some() {
             break;
         }
     }
-    assert!(soundness.cause().is_some());
+    assert!(health.cause().is_some());
     assert!(world.state.apply(&[]).is_err(), "nothing is applied any more");
     assert!(world.state.jobs(None, 9, false).is_err(), "nothing is served any more");
     let offered = snapshots.current().unwrap().manifest.applied;
@@ -267,7 +267,7 @@ fn an_empty_folder_is_sound_and_says_so() {
 fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
     const LARGE: usize = 400_000;
     let dir = folder();
-    let Stores { log, soundness, .. } = open(dir.path()).unwrap();
+    let Stores { log, health, .. } = open(dir.path()).unwrap();
     let write = |log: &Log<Entry>, index: u64| {
         let (sender, done) = channel();
         let text = format!("entry {index} {}", "x".repeat(LARGE));
@@ -275,8 +275,8 @@ fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
         done.recv().unwrap().unwrap();
     };
     (1..=60).for_each(|index| write(&log, index));
-    drop((log, soundness));
-    let Stores { log, soundness, .. } = open(dir.path()).unwrap();
+    drop((log, health));
+    let Stores { log, health, .. } = open(dir.path()).unwrap();
     assert_eq!(log.read(3..=3, None).unwrap()[0].index, 3, "24 MB, the tail keeps 16");
     for (table, len) in files(&dir.path().join("log")) {
         if table.to_string_lossy().ends_with(".sst") && len > 100 {
@@ -292,7 +292,7 @@ fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
     }
     let refused = log.read(1..=20, None).unwrap_err();
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
-    assert!(soundness.cause().is_some(), "and noted");
+    assert!(health.cause().is_some(), "and noted");
     let (sender, done) = channel();
     log.save_vote(b"vote".to_vec(), Box::new(move |result| sender.send(result.is_err()).unwrap()));
     assert!(done.recv().unwrap(), "no vote any more");

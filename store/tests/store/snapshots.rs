@@ -4,13 +4,13 @@ use crate::world::{Bench, World, current, digest, outcome, parts, record};
 use saltern_store::command::Command;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{Manifest, Receiving, Snapshot, Snapshots, Soundness, StoreError, Tables};
+use saltern_store::{Manifest, Receiving, Snapshot, Snapshots, StoreHealth, StoreError, Tables};
 use saltern_wire::LogicalTime;
 use std::path::Path;
 use std::sync::Arc;
 
 fn snapshots(bench: &Bench) -> Snapshots {
-    Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), Soundness::new()).unwrap()
+    Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap()
 }
 
 /// A state with some content, the number of which shows in its digest.
@@ -114,7 +114,7 @@ fn pieces_must_fit_where_they_are_said_to_belong() {
     let snapshots = snapshots(&bench);
     let made = snapshots.create(&from.state).unwrap();
     let other = Bench::memory();
-    let to = Snapshots::open(other.engine.clone(), &other.dir("snapshots"), Soundness::new()).unwrap();
+    let to = Snapshots::open(other.engine.clone(), &other.dir("snapshots"), StoreHealth::new()).unwrap();
     let receiving = to.receive(made.manifest.clone()).unwrap();
     let file = &made.manifest.files[0];
     assert!(receiving.write_chunk("../escape", 0, b"x").is_err());
@@ -159,7 +159,7 @@ fn a_torn_snapshot_is_not_served() {
         let file = made.manifest.files.iter().find(|file| file.len > 0).unwrap();
         let path = bench.dir("snapshots").join(&made.manifest.id).join(&file.name);
         bench.engine.remove(&path).unwrap();
-        let refused = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), Soundness::new()).err().unwrap();
+        let refused = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).err().unwrap();
         assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
         assert!(refused.to_string().contains(&file.name), "{refused}");
     }
@@ -207,7 +207,7 @@ fn what_an_interrupted_install_leaves_is_cleared_away() {
         for name in ["making", "00000000000000000009-0000000000000000"] {
             bench.engine.clone_folder(&from, &bench.dir("snapshots").join(name)).unwrap();
         }
-        let reopened = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), Soundness::new()).unwrap();
+        let reopened = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
         assert_eq!(reopened.current(), Some(made.clone()));
         let names = bench.engine.list(&bench.dir("snapshots")).unwrap();
         assert_eq!(names, [made.manifest.id.clone(), format!("{}.manifest", made.manifest.id)], "{}", bench.name);
@@ -222,8 +222,8 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
     let made = sending.create(&from.state).unwrap();
     let disk = MemoryEngine::new();
     let engine: Arc<dyn Engine> = Arc::new(disk.clone());
-    let open = || Tables::open(engine.clone(), Path::new("m/state"), Soundness::new()).unwrap();
-    let folder = || Snapshots::open(engine.clone(), Path::new("m/snapshots"), Soundness::new()).unwrap();
+    let open = || Tables::open(engine.clone(), Path::new("m/state"), StoreHealth::new()).unwrap();
+    let folder = || Snapshots::open(engine.clone(), Path::new("m/snapshots"), StoreHealth::new()).unwrap();
     let receiving = folder();
     let half = receiving.receive(made.manifest.clone()).unwrap();
     stream(&sending, &half, 500, 3);

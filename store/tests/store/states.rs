@@ -6,7 +6,7 @@ use crate::world::{
 };
 use saltern_store::command::{Command, Effect, JobCommand, KeyCommand, CommandError, Reply};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{Payload, Soundness, StoreError, Tables};
+use saltern_store::{Payload, StoreHealth, StoreError, Tables};
 use saltern_wire::job::{OutcomeKind, Progress, Recorded, ReturnPart};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
@@ -94,7 +94,7 @@ fn grouping_entries_into_calls_does_not_show() {
 #[test]
 fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
     let disk = MemoryEngine::new();
-    let state = Tables::open(Arc::new(disk.clone()), Path::new("m/state"), Soundness::new()).unwrap();
+    let state = Tables::open(Arc::new(disk.clone()), Path::new("m/state"), StoreHealth::new()).unwrap();
     let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
     world.enrol(&["a", "b"]);
     world.state.flush().unwrap();
@@ -106,7 +106,7 @@ fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
     disk.crash();
     let refused = world.state.apply(&[]).unwrap_err();
     assert!(refused.to_string().contains("crashed"), "{refused}");
-    let state = Tables::open(Arc::new(disk), Path::new("m/state"), Soundness::new()).unwrap();
+    let state = Tables::open(Arc::new(disk), Path::new("m/state"), StoreHealth::new()).unwrap();
     assert_eq!(state.applied_index(), flushed);
     assert_eq!(state.counts().accepted, 2);
     state.apply(&items).unwrap();

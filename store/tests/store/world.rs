@@ -7,7 +7,7 @@ use saltern_store::command::{
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::rocks::RocksEngine;
-use saltern_store::{AppliedEntry, Item, Payload, Soundness, Tables};
+use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::io::Address;
@@ -44,7 +44,7 @@ impl Bench {
     }
 
     pub fn state(&self) -> Arc<Tables> {
-        Tables::open(self.engine.clone(), &self.dir("state"), Soundness::new()).unwrap()
+        Tables::open(self.engine.clone(), &self.dir("state"), StoreHealth::new()).unwrap()
     }
 }
 

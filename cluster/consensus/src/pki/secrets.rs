@@ -118,7 +118,7 @@ fn check_with(keys: &Keys, secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_store::Soundness;
+    use saltern_store::StoreHealth;
     use saltern_store::kv::memory::MemoryEngine;
     use saltern_wire::LogicalTime;
     use saltern_wire::pillar::{Readers, SecretRecord};
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_secret_that_was_never_set_is_not_found() {
-        let tables = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new()).unwrap();
+        let tables = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), StoreHealth::new()).unwrap();
         let ring = Keyring::new(&Zeroizing::new([1; 32]));
 
         let result = read(&tables, &ring, "db");

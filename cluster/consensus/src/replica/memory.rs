@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{AppliedEntry, Item, Payload, Soundness, Tables};
+use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, Signature, Signed};
 use saltern_wire::io::{Address, Clock};
@@ -110,7 +110,7 @@ impl MemoryReplica {
         let clock = SystemClock::new();
         let mut members = Vec::new();
         for _ in 0..masters {
-            let state = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
+            let state = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), StoreHealth::new())
                 .expect("an empty disk");
             members.push((state, Arc::new(Subscribers::new(1024))));
         }

@@ -25,7 +25,7 @@ use saltern_repository::RepositoryError;
 use saltern_store::archive::{Import, check_row};
 use saltern_store::folder::{LOG, SNAPSHOTS, STATE};
 use saltern_store::kv::Engine;
-use saltern_store::{FlushBy, Log, Soundness, StoreError, Tables};
+use saltern_store::{FlushBy, Log, StoreHealth, StoreError, Tables};
 use saltern_wire::archive::{ArchiveError, Part, Reader, Verified};
 use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::threshold::Share;
@@ -231,7 +231,7 @@ pub fn restore(
     let new_cluster = new_cluster(config, request, &state, &archive, generation, (entropy, clock))?;
     let (cluster, master) = (new_cluster.cluster, new_cluster.master);
     let (credentials, force_new_cluster) = new_cluster.prepare(config, entropy)?;
-    let log: Log<StoredEntry> = Log::open(engine.as_ref(), &folder.join(LOG), FlushBy::Thread, Soundness::new())?;
+    let log: Log<StoredEntry> = Log::open(engine.as_ref(), &folder.join(LOG), FlushBy::Thread, StoreHealth::new())?;
     force_new_cluster::begin(&log, &state)?;
     force_new_cluster::carry_on(&log, &state, master, &credentials.endpoints.mesh, files.entries(force_new_cluster))?;
     state.flush()?;

@@ -21,7 +21,7 @@ use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{AppliedEntry, Item, Payload, Soundness, Tables};
+use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
 use saltern_wire::api::{
     Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Joiner,
     REQUEST_HEADER,
@@ -59,7 +59,7 @@ impl FirstMaster {
         let folder = &config.data_dir;
         init(config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new()).expect("bootstrapped");
         let first_master = Self {
-            state: Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
+            state: Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), StoreHealth::new())
                 .expect("an empty disk"),
             credentials: Credentials::load(&SystemDisk, folder).expect("loaded"),
             next: Mutex::new(1),

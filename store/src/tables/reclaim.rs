@@ -6,7 +6,7 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Kv, Span, Table};
-use crate::state::Tables;
+use crate::tables::Tables;
 use crate::table::job::{self, Freed, UNDER_JID, widen};
 use crate::table::{self, timeline};
 use std::ops::ControlFlow;

@@ -4,7 +4,7 @@
 const NICE: i32 = -10;
 
 /// Has this thread go before the others of the machine. Without leave it is their equal.
-pub fn go_first() {
+pub fn raise_priority() {
     // On Linux a priority is a thread's.
     if let Err(error) = rustix::process::setpriority_process(None, NICE) {
         tracing::debug!(%error, thread = std::thread::current().name(), "cannot raise the priority of this thread");

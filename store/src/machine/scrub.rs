@@ -71,13 +71,13 @@ pub(super) fn walk(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         tx.over.trace.read(table, &key, &value);
     }
     let place = u8::try_from(place).unwrap_or(0);
-    meta::put_bytes(&mut tx.over, meta::PATROL, &[&[place], start.as_slice()].concat());
+    meta::put_bytes(&mut tx.over, meta::SCRUB, &[&[place], start.as_slice()].concat());
     Ok(())
 }
 
 /// The table to go on with, by its place in the round, and the key from which on.
 fn position(tx: &Tx<'_>) -> Result<(usize, Vec<u8>), StoreError> {
-    let row = meta::bytes(&tx.over, meta::PATROL)?.unwrap_or_default();
+    let row = meta::bytes(&tx.over, meta::SCRUB)?.unwrap_or_default();
     Ok(match row.split_first() {
         Some((place, key)) if usize::from(*place) < ROUND.len() => (usize::from(*place), key.to_vec()),
         Some(_) | None => (0, Vec::new()),

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 /// What is known against this copy. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Soundness {
+pub struct StoreHealth {
     shared: Arc<Shared>,
 }
 
@@ -21,7 +21,7 @@ struct Shared {
     newer: OnceLock<String>,
 }
 
-impl Soundness {
+impl StoreHealth {
     /// Nothing is known against it.
     pub fn new() -> Self {
         Self::default()
@@ -81,15 +81,15 @@ mod tests {
 
     #[test]
     fn the_first_cause_stays_and_only_corruption_is_one() {
-        let soundness = Soundness::new();
-        soundness.doubt(&StoreError::Broken);
-        assert_eq!((soundness.cause(), soundness.is_lost()), (None, false));
-        let noted: Result<(), _> = soundness.noted(Err(StoreError::corrupt("log entry 7", "a bit")));
+        let health = StoreHealth::new();
+        health.doubt(&StoreError::Broken);
+        assert_eq!((health.cause(), health.is_lost()), (None, false));
+        let noted: Result<(), _> = health.noted(Err(StoreError::corrupt("log entry 7", "a bit")));
         assert!(noted.is_err());
-        soundness.clone().doubt(&StoreError::corrupt("log entry 8", "another bit"));
-        assert!(soundness.cause().is_some_and(|cause| cause.contains("log entry 7")), "{:?}", soundness.cause());
-        assert_eq!(soundness.failure(), None);
-        soundness.fail(&StoreError::Broken);
-        assert!(soundness.failure().is_some() && soundness.is_lost());
+        health.clone().doubt(&StoreError::corrupt("log entry 8", "another bit"));
+        assert!(health.cause().is_some_and(|cause| cause.contains("log entry 7")), "{:?}", health.cause());
+        assert_eq!(health.failure(), None);
+        health.fail(&StoreError::Broken);
+        assert!(health.failure().is_some() && health.is_lost());
     }
 }

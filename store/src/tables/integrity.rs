@@ -28,6 +28,6 @@ impl Tables {
     /// This replica is not what its entries say: it differs from a majority. Nothing of it is served, voted on or replicated
     /// from here on.
     pub fn differs(&self, cause: &str) {
-        self.soundness().doubt(&StoreError::corrupt("the state", cause));
+        self.health().doubt(&StoreError::corrupt("the state", cause));
     }
 }

@@ -21,8 +21,8 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::{Batch, Direction, Engine, Kv, Pressure, Span, Table};
 use crate::machine::{self, Tx};
-use crate::sound::Soundness;
-use crate::state::reclaim::Freeing;
+use crate::health::StoreHealth;
+use crate::tables::reclaim::Freeing;
 use crate::table;
 use crate::table::overlay::Overlay;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -99,7 +99,7 @@ pub struct Tables {
     newest: Newest,
     /// The live instance once more: what is asked of it while entries are applied must not wait for them.
     kv: RwLock<Arc<dyn Kv>>,
-    soundness: Soundness,
+    health: StoreHealth,
 }
 
 /// Where the state stands. Set once everything that it stands for can be read.
@@ -131,9 +131,9 @@ pub(crate) struct Live {
 
 impl Tables {
     /// Opens (or makes) the state in `dir`, and removes what an interrupted install has left. What turns out to be corrupt,
-    /// now or later, is noted in `soundness`.
-    pub fn open(engine: Arc<dyn Engine>, dir: &Path, soundness: Soundness) -> Result<Arc<Self>, StoreError> {
-        let live = soundness.noted(Self::open_live(engine.as_ref(), dir))?;
+    /// now or later, is noted in `health`.
+    pub fn open(engine: Arc<dyn Engine>, dir: &Path, health: StoreHealth) -> Result<Arc<Self>, StoreError> {
+        let live = health.noted(Self::open_live(engine.as_ref(), dir))?;
         let newest = Newest::default();
         newest.set(&live.index);
         let kv = RwLock::new(Arc::clone(&live.kv));
@@ -145,7 +145,7 @@ impl Tables {
             swapping: Mutex::default(),
             newest,
             kv,
-            soundness,
+            health,
         }))
     }
 
@@ -176,7 +176,7 @@ impl Tables {
         fault_point!("apply.before");
         let _advancing = self.advancing.write();
         let mut live = self.live.write();
-        if live.broken || self.soundness.is_lost() {
+        if live.broken || self.health.is_lost() {
             return Err(StoreError::Broken);
         }
         // Cleared at the end only: a panic in between leaves the state unusable, too.
@@ -260,7 +260,7 @@ impl Tables {
     /// Moves everything applied so far to the disk.
     pub fn flush(&self) -> Result<(), StoreError> {
         let kv = self.live().kv.clone();
-        self.soundness.noted(kv.flush())
+        self.health.noted(kv.flush())
     }
 
     /// Puts a copy of the state into the folder `into`. Entries are applied, and rows read, meanwhile: the copy stands between
@@ -269,8 +269,8 @@ impl Tables {
         // An install would take the tables away that are being copied.
         let _in_place = self.swapping.lock();
         let kv = self.live().kv.clone();
-        self.soundness.noted(kv.flush())?;
-        self.soundness.noted(kv.checkpoint(into))
+        self.health.noted(kv.flush())?;
+        self.health.noted(kv.checkpoint(into))
     }
 
     /// Replaces the whole state by the checkpoint in `from`, which stands at `expected`.
@@ -281,14 +281,14 @@ impl Tables {
         if planted::is(Planted::SnapshotWithoutRejectedKeys) {
             leave_out_rejected(&self.engine.open_state(&folder)?)?;
         }
-        let next = self.soundness.noted(Live::open(self.engine.as_ref(), &self.dir, number))?;
+        let next = self.health.noted(Live::open(self.engine.as_ref(), &self.dir, number))?;
         let found = next.standing();
         if found != *expected {
             let cause = format!(
                 "it stands at entry {} with the hash {:02x?}, its description says {} with {:02x?}",
                 found.applied, found.chain, expected.applied, expected.chain
             );
-            return self.soundness.noted(Err(StoreError::corrupt("the snapshot to be installed", cause)));
+            return self.health.noted(Err(StoreError::corrupt("the snapshot to be installed", cause)));
         }
         let _alone = self.swapping.lock();
         let advancing = self.advancing.write();
@@ -309,22 +309,22 @@ impl Tables {
 
     fn note(&self, error: &StoreError) {
         if error.is_of_the_disk() {
-            self.soundness.fail(error);
+            self.health.fail(error);
         }
-        self.soundness.doubt(error);
+        self.health.doubt(error);
     }
 
     /// Reads rows for a view. What turns out to be corrupt is noted, and nothing is read any more: not served.
     pub(crate) fn reading<T>(&self, read: impl FnOnce(&Live) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        if self.soundness.cause().is_some() {
+        if self.health.cause().is_some() {
             return Err(StoreError::Broken);
         }
-        self.soundness.noted(read(&self.live()))
+        self.health.noted(read(&self.live()))
     }
 
     /// What is known against this copy.
-    pub(crate) fn soundness(&self) -> &Soundness {
-        &self.soundness
+    pub(crate) fn health(&self) -> &StoreHealth {
+        &self.health
     }
 
     /// Shared access for the views, to what is in memory.
