@@ -23,8 +23,8 @@ groups:
           description: Some voters do not answer. `saltern cluster status` names them.
           runbook: ops/docs/runbook/master-died.md
 
-      - alert: SalternStatesDiffer
-        expr: max by (job) (saltern_state_split_index) > 0
+      - alert: SalternStateDiverged
+        expr: max by (job) (saltern_state_divergence_index) > 0
         labels:
           severity: critical
         annotations:
@@ -52,7 +52,7 @@ groups:
           description: The others carry on, and its minions attach to them.
           runbook: ops/docs/runbook/master-died.md
 
-      - alert: SalternMasterCutOff
+      - alert: SalternMasterIsolated
         expr: saltern_quorum_contact == 0 and on (job) (max by (job) (saltern_quorum_contact) == 1)
         for: 1m
         labels:
@@ -62,7 +62,7 @@ groups:
           description: It refuses writes, and what it shows is stale. Look at the network between it and the others.
           runbook: ops/docs/runbook/region-lost.md
 
-      - alert: SalternElectionsRepeat
+      - alert: SalternFrequentElections
         expr: job:saltern_raft_term:increase15m > 5
         for: 1m
         labels:
@@ -72,7 +72,7 @@ groups:
           description: Each one stops writes for a moment. Slow disks, busy processors and a timing too fast for the distances are what to look for.
           runbook: ops/docs/runbook/region-lost.md
 
-      - alert: SalternMasterLags
+      - alert: SalternMasterLagging
         expr: instance:saltern_raft_lag:entries > 10000
         for: 5m
         labels:
@@ -83,7 +83,7 @@ groups:
           runbook: ops/docs/runbook/master-died.md
 
       - alert: SalternHeartbeatsLate
-        expr: saltern_heartbeat_longest_seconds > 0.8 * saltern_heartbeat_limit_seconds
+        expr: saltern_heartbeat_max_seconds > 0.8 * saltern_heartbeat_limit_seconds
         for: 5m
         labels:
           severity: warning
@@ -92,8 +92,8 @@ groups:
           description: Past the limit there is an election. Give the masters a slower profile, or what slows them less to do.
           runbook: ops/docs/runbook/region-lost.md
 
-      - alert: SalternProfileUnfit
-        expr: max by (job) (saltern_profile_unfit) > 0
+      - alert: SalternProfileLatencyExceeded
+        expr: max by (job) (saltern_profile_latency_exceeded) > 0
         for: 10m
         labels:
           severity: warning
@@ -112,7 +112,7 @@ groups:
           description: Below the reserve, returns and then jobs are refused.
           runbook: ops/docs/runbook/disk-full.md
 
-      - alert: SalternMinionsAway
+      - alert: SalternMinionsOffline
         expr: job:saltern_minions_connected:ratio < 0.95
         for: 10m
         labels:
@@ -133,7 +133,7 @@ groups:
           runbook: ops/docs/runbook/suspicious-minion.md
 
       - alert: SalternFilesLag
-        expr: saltern_files_revisions_lacking > 0
+        expr: saltern_files_revisions_missing > 0
         for: 15m
         labels:
           severity: warning
@@ -142,8 +142,8 @@ groups:
           description: "`saltern doctor` says why."
           runbook: ops/docs/runbook/files-lag.md
 
-      - alert: SalternBackupFails
-        expr: saltern_backup_last_good == 0
+      - alert: SalternBackupFailed
+        expr: saltern_backup_last_success == 0
         for: 15m
         labels:
           severity: warning
@@ -162,7 +162,7 @@ groups:
           description: No master that makes backups has finished one for two days.
           runbook: ops/docs/runbook/restore.md
 
-      - alert: SalternApiFails
+      - alert: SalternApiErrors
         expr: job:saltern_api_failures:ratio_rate5m > 0.05
         for: 5m
         labels:
@@ -172,8 +172,8 @@ groups:
           description: Failures of the masters, not refusals of what was asked.
           runbook: ops/docs/runbook/quorum-lost.md
 
-      - alert: SalternRefusals
-        expr: sum by (job, instance, reason) (rate(saltern_refusals_total[5m])) > 10
+      - alert: SalternRejections
+        expr: sum by (job, instance, reason) (rate(saltern_rejections_total[5m])) > 10
         for: 10m
         labels:
           severity: warning
@@ -192,7 +192,7 @@ groups:
           description: Its jobs wait until an operator decides. `saltern doctor` names the minion.
           runbook: ops/docs/runbook/suspicious-minion.md
 
-      - alert: SalternFanoutFails
+      - alert: SalternFanoutErrors
         expr: rate(saltern_fanout_frames_failed_total[5m]) > 0
         for: 5m
         labels:

@@ -32,7 +32,7 @@ tests:
       - eval_time: 5m
         alertname: SalternNoFailureTolerance
       - eval_time: 5m
-        alertname: SalternElectionsRepeat
+        alertname: SalternFrequentElections
 
   - name: a master stays dead, one more would stop writes
     interval: 15s
@@ -125,7 +125,7 @@ tests:
       - eval_time: 5m
         alertname: SalternNoQuorum
       - eval_time: 5m
-        alertname: SalternMasterCutOff
+        alertname: SalternMasterIsolated
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
@@ -133,7 +133,7 @@ tests:
               description: It refuses writes, and what it shows is stale. Look at the network between it and the others.
               runbook: ops/docs/runbook/region-lost.md
       - eval_time: 12m
-        alertname: SalternMasterLags
+        alertname: SalternMasterLagging
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
@@ -160,7 +160,7 @@ tests:
             value: 0.4
     alert_rule_test:
       - eval_time: 20m
-        alertname: SalternMinionsAway
+        alertname: SalternMinionsOffline
         exp_alerts:
           - exp_labels: { severity: warning, job: other }
             exp_annotations:
@@ -177,11 +177,11 @@ tests:
         values: '1073741824x30'
       - series: 'saltern_disk_reserve_bytes{job="saltern", instance="m1"}'
         values: '1073741824x30'
-      - series: 'saltern_backup_last_good{job="saltern", instance="m1"}'
+      - series: 'saltern_backup_last_success{job="saltern", instance="m1"}'
         values: '1x2 0x30'
       - series: 'saltern_backup_age_seconds{job="saltern", instance="m1"}'
         values: '172000+60x40'
-      - series: 'saltern_state_split_index{job="saltern", instance="m1"}'
+      - series: 'saltern_state_divergence_index{job="saltern", instance="m1"}'
         values: '0x5 20000x20'
       - series: 'saltern_raft_term{job="saltern", instance="m1"}'
         values: '3+1x30'
@@ -217,7 +217,7 @@ tests:
               description: Below the reserve, returns and then jobs are refused.
               runbook: ops/docs/runbook/disk-full.md
       - eval_time: 10m
-        alertname: SalternStatesDiffer
+        alertname: SalternStateDiverged
         exp_alerts:
           - exp_labels: { severity: critical, job: saltern }
             exp_annotations:
@@ -225,7 +225,7 @@ tests:
               description: Change nothing, keep the data folders, and find out with `saltern-master check` which disk is to blame.
               runbook: ops/docs/runbook/restore.md
       - eval_time: 20m
-        alertname: SalternBackupFails
+        alertname: SalternBackupFailed
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
@@ -243,7 +243,7 @@ tests:
               description: No master that makes backups has finished one for two days.
               runbook: ops/docs/runbook/restore.md
       - eval_time: 20m
-        alertname: SalternElectionsRepeat
+        alertname: SalternFrequentElections
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
@@ -272,15 +272,15 @@ tests:
         values: '0+100x30'
       - series: 'saltern_api_request_duration_seconds_bucket{job="saltern", instance="m1", le="+Inf"}'
         values: '0+100x30'
-      - series: 'saltern_refusals_total{job="saltern", instance="m1", reason="api_client"}'
+      - series: 'saltern_rejections_total{job="saltern", instance="m1", reason="api_client"}'
         values: '0+1200x30'
       - series: 'saltern_fanout_frames_failed_total{job="saltern", instance="m1"}'
         values: '0+1x30'
-      - series: 'saltern_heartbeat_longest_seconds{job="saltern", instance="m1"}'
+      - series: 'saltern_heartbeat_max_seconds{job="saltern", instance="m1"}'
         values: '0.036x30'
       - series: 'saltern_heartbeat_limit_seconds{job="saltern", instance="m1"}'
         values: '0.0375x30'
-      - series: 'saltern_profile_unfit{job="saltern", instance="m1"}'
+      - series: 'saltern_profile_latency_exceeded{job="saltern", instance="m1"}'
         values: '1x30'
     promql_expr_test:
       - expr: job:saltern_api_failures:ratio_rate5m
@@ -295,7 +295,7 @@ tests:
             value: 0.099
     alert_rule_test:
       - eval_time: 15m
-        alertname: SalternApiFails
+        alertname: SalternApiErrors
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
@@ -303,7 +303,7 @@ tests:
               description: Failures of the masters, not refusals of what was asked.
               runbook: ops/docs/runbook/quorum-lost.md
       - eval_time: 20m
-        alertname: SalternRefusals
+        alertname: SalternRejections
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1, reason: api_client }
             exp_annotations:
@@ -311,7 +311,7 @@ tests:
               description: A peer or client exceeds its share. `saltern event watch --tag 'salt/master/*'` names it.
               runbook: ops/docs/runbook/suspicious-minion.md
       - eval_time: 15m
-        alertname: SalternFanoutFails
+        alertname: SalternFanoutErrors
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
@@ -327,7 +327,7 @@ tests:
               description: Past the limit there is an election. Give the masters a slower profile, or what slows them less to do.
               runbook: ops/docs/runbook/region-lost.md
       - eval_time: 15m
-        alertname: SalternProfileUnfit
+        alertname: SalternProfileLatencyExceeded
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
@@ -338,7 +338,7 @@ tests:
   - name: a master lags in files
     interval: 1m
     input_series:
-      - series: saltern_files_revisions_lacking{job="saltern", instance="m1", tree="files"}
+      - series: saltern_files_revisions_missing{job="saltern", instance="m1", tree="files"}
         values: 2x30
     alert_rule_test:
       - eval_time: 10m

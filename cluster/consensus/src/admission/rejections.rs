@@ -119,15 +119,15 @@ impl Reason {
     /// Its name as a label.
     pub fn name(self) -> &'static str {
         match self {
-            Self::InboxRoom => "inbox_room",
+            Self::InboxRoom => "inbox_full",
             Self::SessionCalls => "session_calls",
             Self::SessionRate => "session_rate",
             Self::SessionUnread => "session_unread",
             Self::SessionSilent => "session_silent",
             Self::MineRate => "mine_rate",
             Self::AttachRate => "attach_rate",
-            Self::StrangerSessions => "stranger_sessions",
-            Self::StrangerRate => "stranger_rate",
+            Self::StrangerSessions => "unaccepted_sessions",
+            Self::StrangerRate => "unaccepted_rate",
             Self::PendingKeys => "pending_keys",
             Self::NotAccepted => "not_accepted",
             Self::Handshakes => "handshakes",
@@ -136,7 +136,7 @@ impl Reason {
             Self::BulkLane => "bulk_lane",
             Self::WriteStall => "write_stall",
             Self::NoQuorum => "no_quorum",
-            Self::MeshStranger => "mesh_stranger",
+            Self::MeshStranger => "mesh_unknown_peer",
             Self::MeshMalformed => "mesh_malformed",
             Self::ApiDenied => "api_denied",
             Self::ApiClient => "api_client",

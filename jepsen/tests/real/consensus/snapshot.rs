@@ -125,7 +125,7 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
     let unanswered = figure(&world, leader, "saltern_heartbeats_unanswered_total")?;
     until("the rest to be announced", || Ok(log_of(&world, away).contains("receiving a snapshot"))).await?;
     until("the snapshot to be installed", || Ok(log_of(&world, away).contains("installed a snapshot"))).await?;
-    let kept = figure(&world, away, "saltern_snapshot_kept_bytes_total")?;
+    let kept = figure(&world, away, "saltern_snapshot_reused_bytes_total")?;
     let came = figure(&world, away, "saltern_snapshot_received_bytes_total")?;
     println!("{here} bytes had come, {kept} of them did not travel again, {came} came then");
     ensure!(
@@ -140,7 +140,7 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
     let newest = move |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(last);
     world.cluster.wait(away, "the newest value", "/v1/config", newest).await?;
     let after = world.cluster.client(leader).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
-    let longest = figure(&world, leader, "saltern_heartbeat_longest_seconds")?;
+    let longest = figure(&world, leader, "saltern_heartbeat_max_seconds")?;
     let limit = figure(&world, leader, "saltern_heartbeat_limit_seconds")?;
     let late = figure(&world, leader, "saltern_heartbeats_unanswered_total")? - unanswered;
     println!("the longest heartbeat took {:.1} ms, {:.0} ms are allowed; {late} came late", longest * 1e3, limit * 1e3);

@@ -122,11 +122,11 @@ async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() ->
     unblock(&world, 2)?;
     let remove = "cluster remove master-1 --yes";
     says(&world, 1, remove, "may have the last copy of the current revision of files/base").await?;
-    ensure!(figure(&world, 1, "revisions_lacking").await? == 1);
+    ensure!(figure(&world, 1, "revisions_missing").await? == 1);
     push(&world, 1, "other files")?;
     says(&world, 1, "doctor", "has every revision").await?;
     eventually(async || {
-        ensure!(figure(&world, 1, "revisions_lacking").await? == 0, "an earlier revision that is lost alarms");
+        ensure!(figure(&world, 1, "revisions_missing").await? == 0, "an earlier revision that is lost alarms");
         Ok(())
     })
     .await?;

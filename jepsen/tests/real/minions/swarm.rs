@@ -183,7 +183,7 @@ impl Group {
         Ok(Self {
             term: most("saltern_raft_term")?,
             unanswered: told("saltern_heartbeats_unanswered_total")?.into_iter().sum(),
-            longest: most("saltern_heartbeat_longest_seconds")?,
+            longest: most("saltern_heartbeat_max_seconds")?,
             limit: most("saltern_heartbeat_limit_seconds")?,
         })
     }

@@ -14,10 +14,10 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         registry.register_with_unit("backup_age", help, Unit::Seconds, seconds(Duration::from_secs(age)));
     }
     let (made, failed) = schedule.outcomes();
-    counter(registry, "backups_made", "Scheduled backups that were made since the start", made);
+    counter(registry, "backups_created", "Scheduled backups that were made since the start", made);
     counter(registry, "backups_failed", "Scheduled backups that failed since the start", failed);
     let good = u64::from(status.failure.is_none());
-    count(registry, "backup_last_good", "1 unless the last scheduled backup failed", good);
+    count(registry, "backup_last_success", "1 unless the last scheduled backup failed", good);
     let help = "Length of the newest scheduled backup";
     registry.register_with_unit("backup_newest", help, Unit::Bytes, gauge(status.bytes));
     count(registry, "backups_kept", "Scheduled backups in the folder", status.kept);

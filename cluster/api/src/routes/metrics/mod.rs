@@ -127,7 +127,7 @@ fn raft(registry: &mut Registry, api: &Api) {
     let checked = api.truth.tables().checks().last().map_or(0, |check| check.index);
     count(registry, "state_checked_index", "Newest entry at which the states of masters are compared", checked);
     let help = "Newest entry at which states of masters differ and no majority tells which is right; 0 for none";
-    count(registry, "state_split_index", help, api.truth.split());
+    count(registry, "state_divergence_index", help, api.truth.split());
     let voters = status.members.iter().filter(|member| member.voter).count();
     count(registry, "raft_voters", "Masters that vote", voters as u64);
     count(registry, "raft_learners", "Masters that follow without a vote", (status.members.len() - voters) as u64);
@@ -159,7 +159,7 @@ fn fleet(registry: &mut Registry, api: &Api) {
     let own = api.presence.sessions_of(api.truth.id()).unwrap_or(0);
     count(registry, "sessions", "Accepted minions with a session on this master", own);
     let coverage = api.presence.coverage();
-    count(registry, "presence_masters_heard", "Masters whose sessions are known now", u64::from(coverage.heard));
+    count(registry, "presence_masters_reporting", "Masters whose sessions are known now", u64::from(coverage.heard));
     count(registry, "presence_masters", "Masters whose sessions should be known", u64::from(coverage.all));
 }
 
@@ -176,7 +176,7 @@ fn room(registry: &mut Registry, api: &Api) {
     registry.register_with_unit("disk_reserve", "To be kept free there", bytes, gauge(room.reserve_bytes));
     let help = "0 while there is room; 1 no returns, 2 no jobs, 3 key revocations only, 4 nothing is taken";
     count(registry, "disk_level", help, room.level() as u64);
-    counter(registry, "disk_refusals", "Proposals that were refused for want of room", space.refusals());
+    counter(registry, "disk_rejections", "Proposals that were refused for want of room", space.refusals());
 }
 
 /// This process, as the kernel sees it; absent where there is no `/proc`.

@@ -47,7 +47,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         refused.get_or_create(&RejectionLabels { reason: reason.name() }).inc_by(rejections.refused(reason));
     }
     registry.register(
-        "refusals",
+        "rejections",
         "What was refused, by reason; a session that is read more slowly counts as well",
         refused,
     );
@@ -62,13 +62,13 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let counts = api.sessions.roster().counts();
     count(registry, "sessions_attached", "Sessions on this master, accepted or not", counts.attached);
     let strangers = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
-    count(registry, "sessions_strangers", "Sessions of minions that are not accepted (yet)", strangers);
+    count(registry, "sessions_unaccepted", "Sessions of minions that are not accepted (yet)", strangers);
     queue(registry, api);
     let held = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
-    registry.register_with_unit("inbox_held", "What minions sent and the log has not taken yet", Unit::Bytes, held);
+    registry.register_with_unit("inbox_queued", "What minions sent and the log has not taken yet", Unit::Bytes, held);
     let (given, waiting) = api.sessions.credit().figures();
     let help = "What minions were given to send of their outboxes and the log has not taken yet";
-    registry.register_with_unit("credit_given", help, Unit::Bytes, gauge(given));
+    registry.register_with_unit("credit_granted", help, Unit::Bytes, gauge(given));
     let help = "Minions that wait for their turn to send what is in their outboxes";
     count(registry, "credit_waiting", help, cast::saturating::<u64>(waiting));
     let (control, bulk) = api.truth.lanes();
@@ -76,7 +76,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     for (lane, taken) in [("control", control), ("bulk", bulk)] {
         proposals.get_or_create(&Lane { lane }).set(cast::saturating::<i64>(taken));
     }
-    registry.register("proposals_under_way", "Proposals under way at this master while it leads, by lane", proposals);
+    registry.register("proposals_in_flight", "Proposals under way at this master while it leads, by lane", proposals);
     databases(registry, api);
     if let Some(proxy) = &api.proxy {
         let events: Family<Event, Counter> = Family::default();
@@ -99,20 +99,20 @@ fn queue(registry: &mut Registry, api: &Api) {
     let window = seconds(api.sessions.reconnect_window());
     registry.register_with_unit("reconnect_window", help, Unit::Seconds, window);
     let help = "Slots for attaching that are given and not yet taken";
-    count(registry, "slots_waiting", help, cast::saturating::<u64>(queue.waiting));
+    count(registry, "attach_slots_waiting", help, cast::saturating::<u64>(queue.waiting));
     let slots: Family<Event, Counter> = Family::default();
     let counts = queue.counts;
     for (event, value) in [
         ("entered", counts.entered),
-        ("given", counts.given),
+        ("granted", counts.given),
         ("taken", counts.taken),
         ("expired", counts.expired),
-        ("refused", counts.refused),
+        ("rejected", counts.refused),
     ] {
         slots.get_or_create(&Event { event }).inc_by(value);
     }
     let help = "Those who wanted to attach: entered at once, slots given, taken and expired, sent away without a slot";
-    registry.register("slots", help, slots);
+    registry.register("attach_slots", help, slots);
 }
 
 /// How the log and the tables keep up.
@@ -130,9 +130,9 @@ fn databases(registry: &mut Registry, api: &Api) {
     let help = "1 while writes to the database wait until it has caught up: returns are refused until then";
     registry.register("write_stopped", help, stopped);
     let help = "Bytes per second that writes to the database are slowed to, 0 while they are not";
-    registry.register("write_slowed_bytes_per_second", help, slowed);
+    registry.register("write_throttle_bytes_per_second", help, slowed);
     let help = "Rows of the database that are in memory only";
     registry.register_with_unit("unflushed", help, Unit::Bytes, unflushed);
     let help = "What the database has to rewrite before its files are in order";
-    registry.register_with_unit("compaction_owed", help, Unit::Bytes, owed);
+    registry.register_with_unit("compaction_pending", help, Unit::Bytes, owed);
 }

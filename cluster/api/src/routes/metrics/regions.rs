@@ -29,7 +29,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let heartbeat = seconds(Duration::from_millis(api.truth.timing().heartbeat_ms));
     registry.register_with_unit("raft_heartbeat_interval", "Raft's timing on this master", Unit::Seconds, heartbeat);
     let help = "1 while a round trip between voters is longer than the cluster's profile bears";
-    count(registry, "profile_unfit", help, u64::from(timing.latency_warning.is_some()));
+    count(registry, "profile_latency_exceeded", help, u64::from(timing.latency_warning.is_some()));
     let help = "Masters that run with another timing than the cluster's profile";
-    count(registry, "profile_others", help, timing.mismatched_masters.len() as u64);
+    count(registry, "profile_mismatched_masters", help, timing.mismatched_masters.len() as u64);
 }

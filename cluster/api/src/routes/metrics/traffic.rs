@@ -8,7 +8,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let group = api.truth.group();
     let metered = group.meters().read(api.truth.clock().monotonic());
     let help = "Longest heartbeat of the last minute that was answered, there and back, while this master leads";
-    registry.register_with_unit("heartbeat_longest", help, Unit::Seconds, seconds(metered.heartbeat_longest));
+    registry.register_with_unit("heartbeat_max", help, Unit::Seconds, seconds(metered.heartbeat_longest));
     let limit = std::time::Duration::from_millis(group.config().heartbeat_ms) * 3 / 4;
     let help = "Within how long a heartbeat has to be answered: three quarters of its interval";
     registry.register_with_unit("heartbeat_limit", help, Unit::Seconds, seconds(limit));
@@ -19,7 +19,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let help = "Bytes of snapshots that came from other masters";
     counter(registry, "snapshot_received_bytes", help, metered.snapshot_received_bytes);
     let help = "Bytes of announced snapshots that were here already and did not travel again";
-    counter(registry, "snapshot_kept_bytes", help, metered.snapshot_kept_bytes);
+    counter(registry, "snapshot_reused_bytes", help, metered.snapshot_kept_bytes);
     let bytes = || Unit::Bytes;
     registry.register_with_unit("raft_log", "Entries in this master's log", bytes(), gauge(group.log_bytes()));
     let machine = group.machine();

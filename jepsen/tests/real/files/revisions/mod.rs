@@ -39,7 +39,7 @@ async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow
     says(world, 2, "files show copy", "does not have the revision").await?;
     let save = format!("snapshot save {}", world.folder.path().join("archive").display());
     says(world, 2, &save, "lacks revisions of files that belong into a backup").await?;
-    ensure!(figure(world, 2, "revisions_lacking").await? > 0 && figure(world, 0, "revisions_lacking").await? == 0);
+    ensure!(figure(world, 2, "revisions_missing").await? > 0 && figure(world, 0, "revisions_missing").await? == 0);
 
     // The log has its quorum, and the files have none.
     block(world, 1)?;

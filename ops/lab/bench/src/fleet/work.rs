@@ -64,7 +64,7 @@ impl Calm {
         let entries = testbed.metric(self.leader, "saltern_raft_applied_index")? - self.entries;
         arguments.put(format!("{burst}_entries"), entries, "entries", testbed.minions);
         let elections = testbed.metric(self.leader, "saltern_raft_term")? - self.term;
-        let longest = testbed.metric(self.leader, "saltern_heartbeat_longest_seconds")?;
+        let longest = testbed.metric(self.leader, "saltern_heartbeat_max_seconds")?;
         let limit = testbed.metric(self.leader, "saltern_heartbeat_limit_seconds")?;
         arguments.put(format!("{burst}_elections"), elections, "elections", testbed.minions);
         arguments.put(format!("{burst}_heartbeat_ms_max"), longest * 1e3, "ms", testbed.minions);
