@@ -1,7 +1,7 @@
-//! Whether the directory of masters that this minion holds is known to be the newest one. Pure: time comes in.
+//! Whether the master list that this minion holds is known to be the newest one. Pure: time comes in.
 //!
 //! A minion that was off does not know which masters were removed meanwhile, and a removed master still has its certificate and a
-//! directory that lists it. So a starting minion asks which directory is the newest, and does not trust an older one. A majority of the
+//! master list that lists it. So a starting minion asks which master list is the newest, and does not trust an older one. A majority of the
 //! masters signs the answer ([`saltern_wire::freshness`]), so any master may relay it.
 
 use saltern_wire::crypto::PublicKey;
@@ -30,7 +30,7 @@ pub struct Freshness {
 #[derive(Debug, Clone, Copy)]
 struct Answer {
     nonce: Nonce,
-    directory: (u64, u64),
+    master_list: (u64, u64),
     /// Its age counts from the drawing of the nonce: a master may hold a proof back until it has been removed.
     drawn: Duration,
     counts_for: Duration,
@@ -56,16 +56,16 @@ impl Freshness {
         if self.newest.is_some_and(|answer| proof.verify(ca, &answer.nonce).is_ok()) {
             return Ok(());
         }
-        let Newest { directory, age_seconds_max, .. } = proof.verify(ca, &nonce)?;
+        let Newest { master_list, age_seconds_max, .. } = proof.verify(ca, &nonce)?;
         let counts_for = Duration::from_secs(age_seconds_max).max(COUNTS_FOR_MIN);
-        *self = Self { nonce: None, asked: None, newest: Some(Answer { nonce, directory, drawn, counts_for }) };
+        *self = Self { nonce: None, asked: None, newest: Some(Answer { nonce, master_list, drawn, counts_for }) };
         Ok(())
     }
 
-    /// Whether `held`, a directory's generation and version, is known to be the newest, or was until lately.
+    /// Whether `held`, a master list's generation and version, is known to be the newest, or was until lately.
     pub fn is_newest(&self, held: (u64, u64), now: Duration) -> bool {
         self.newest
-            .is_some_and(|answer| held >= answer.directory && now.saturating_sub(answer.drawn) < answer.counts_for)
+            .is_some_and(|answer| held >= answer.master_list && now.saturating_sub(answer.drawn) < answer.counts_for)
     }
 }
 
@@ -78,18 +78,18 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    fn proof(nonce: Nonce, directory: (u64, u64), ca: &Identity) -> FreshnessProof {
-        proof_for(24 * 3600, nonce, directory, ca)
+    fn proof(nonce: Nonce, master_list: (u64, u64), ca: &Identity) -> FreshnessProof {
+        proof_for(24 * 3600, nonce, master_list, ca)
     }
 
-    fn proof_for(age_seconds_max: u64, nonce: Nonce, directory: (u64, u64), ca: &Identity) -> FreshnessProof {
+    fn proof_for(age_seconds_max: u64, nonce: Nonce, master_list: (u64, u64), ca: &Identity) -> FreshnessProof {
         let nonces = NonceTree::new(&[nonce]).root();
-        let newest = Newest { cluster: ClusterId::from_bytes([7; 16]), directory, nonces, age_seconds_max };
+        let newest = Newest { cluster: ClusterId::from_bytes([7; 16]), master_list, nonces, age_seconds_max };
         FreshnessProof { newest: Signed::new(&newest, ca), leaf: 0, beside: Vec::new() }
     }
 
     #[test]
-    fn a_directory_needs_a_proof_from_a_majority_and_the_proof_expires() {
+    fn a_master_list_needs_a_proof_from_a_majority_and_the_proof_expires() {
         let (ca, mut freshness) = (Identity::from_seed([1; 32]), Freshness::default());
         assert!(!freshness.is_newest((1, 3), HOUR));
         let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");

@@ -2,7 +2,7 @@
 
 use crate::delivery::{Delivery, Loaded, Settled, Source};
 use crate::executor::Work;
-use crate::folder::{Born, Folder, KeptDirectory, ReportedFacts};
+use crate::folder::{Born, Folder, KeptMasterList, ReportedFacts};
 use crate::journal::{Health, Journal};
 use crate::ledger::{Entry, Ledger};
 use crate::mine::MineFile;
@@ -109,19 +109,19 @@ fn fuzz_folder_files() {
         revisions: None,
         host: None,
     };
-    let directory = KeptDirectory { ca: testing::ca().public_key(), directory: testing::directory(3, 1, &[1, 2]) };
+    let master_list = KeptMasterList { ca: testing::ca().public_key(), master_list: testing::master_list(3, 1, &[1, 2]) };
     saltern_wire::keep!("folder_files", "born", encode(&Born { incarnation: 7 }));
     saltern_wire::keep!("folder_files", "facts", encode(&ReportedFacts::default()));
     saltern_wire::keep!("folder_files", "mine", encode(&MineFile { reserved: 9, names: ["a".into()].into() }));
     saltern_wire::keep!("folder_files", "started", encode(&work));
-    saltern_wire::keep!("folder_files", "directory", encode(&directory));
+    saltern_wire::keep!("folder_files", "directory", encode(&master_list));
     saltern_wire::fuzz!("folder_files", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         for name in ["born", "facts", "directory", "grains"] {
             disk.replace(&Path::new("/data").join(name), bytes).expect("written");
         }
         let folder = Folder::at(disk, "/data");
-        let kept = folder.directory();
+        let kept = folder.master_list();
         let is_known = [
             is_record::<Born>(bytes),
             is_record::<ReportedFacts>(bytes),
@@ -129,10 +129,10 @@ fn fuzz_folder_files() {
             is_record::<Work>(bytes),
             kept.is_ok(),
         ];
-        // A directory is believed under the pin only, whatever stands in the file.
+        // A master list is believed under the pin only, whatever stands in the file.
         if let Ok(Some(kept)) = kept {
             let mut trust = Trust::new(testing::ca().public_key().fingerprint());
-            if trust.handle_directory(kept.ca, &kept.directory).is_ok() {
+            if trust.handle_master_list(kept.ca, &kept.master_list).is_ok() {
                 assert_eq!(trust.generation(), 3, "only what was signed is obeyed");
             }
         }
@@ -290,8 +290,8 @@ impl Scene {
             }
             9 => {
                 let masters: &[u64] = if which.is_multiple_of(2) { &[1, 2] } else { &[2] };
-                let signed = testing::directory(3, u64::from(which), masters);
-                let taken = self.rules.trust.handle_directory(testing::ca().public_key(), &signed);
+                let signed = testing::master_list(3, u64::from(which), masters);
+                let taken = self.rules.trust.handle_master_list(testing::ca().public_key(), &signed);
                 taken.expect("it is signed by the pinned CA");
             }
             10 => self.rules.handle_ordinal((!which.is_multiple_of(4)).then_some(testing::ORDINAL)),

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! **Invariants.** A job starts at most once in the life of a data folder. An outcome leaves the disk only after the truth
-//! has it. Only masters of the newest verified directory are obeyed. The end of the agent is not the end of its jobs.
+//! has it. Only masters of the newest verified master list are obeyed. The end of the agent is not the end of its jobs.
 //!
 //! **It refuses** Raft and RocksDB, trust on first use, and to guess: a job lost in a crash is reported as interrupted, and what
 //! exceeds a limit is refused with the reason.

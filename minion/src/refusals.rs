@@ -4,7 +4,7 @@
 //! says how many were left out. A stranger who sends a million forged jobs writes six lines a minute. Time comes in.
 
 use crate::rules::Ignored;
-use crate::trust::{DirectoryError, JobRefusal};
+use crate::trust::{MasterListError, JobRefusal};
 use saltern_pubsub::subscriber::RefusedFrames;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Refusals {
 pub fn reason_of_job(ignored: &Ignored) -> Option<&'static str> {
     match ignored {
         Ignored::Refused(refusal) => Some(match refusal {
-            JobRefusal::NoDirectory => "job_without_directory",
+            JobRefusal::NoMasterList => "job_without_master_list",
             JobRefusal::Malformed(_) => "job_malformed",
             JobRefusal::Signer(_) => "job_of_unknown_master",
             JobRefusal::Forged(_) => "job_signature",
@@ -69,12 +69,12 @@ pub fn reason_of_job(ignored: &Ignored) -> Option<&'static str> {
     }
 }
 
-/// The reason under which a refused directory is counted.
-pub fn reason_of_directory(error: &DirectoryError) -> &'static str {
+/// The reason under which a refused master list is counted.
+pub fn reason_of_master_list(error: &MasterListError) -> &'static str {
     match error {
-        DirectoryError::Ca { .. } => "directory_of_other_ca",
-        DirectoryError::Signature(_) => "directory_signature",
-        DirectoryError::Cluster { .. } => "directory_of_other_cluster",
+        MasterListError::Ca { .. } => "master_list_of_other_ca",
+        MasterListError::Signature(_) => "master_list_signature",
+        MasterListError::Cluster { .. } => "master_list_of_other_cluster",
     }
 }
 

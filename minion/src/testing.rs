@@ -10,7 +10,7 @@ use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
 use saltern_wire::io::{Address, Disk};
 use saltern_wire::job::Job;
-use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
 use saltern_wire::target::Target;
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId};
 use std::collections::BTreeMap;
@@ -85,7 +85,7 @@ pub(crate) fn master(id: u64) -> Identity {
     Identity::from_seed([10 + u8::try_from(id).expect("small"); 32])
 }
 
-pub(crate) fn directory(generation: u64, version: u64, masters: &[u64]) -> Signed<Directory> {
+pub(crate) fn master_list(generation: u64, version: u64, masters: &[u64]) -> Signed<MasterList> {
     let address = |port| Address::new("m", port);
     let record = |id: &u64| {
         let public_key = master(*id).public_key();
@@ -105,13 +105,13 @@ pub(crate) fn directory(generation: u64, version: u64, masters: &[u64]) -> Signe
         }
     };
     let masters = masters.iter().map(record).collect();
-    Signed::new(&Directory { cluster: CLUSTER, generation, version, masters, succeeds: vec![], retired: vec![] }, &ca())
+    Signed::new(&MasterList { cluster: CLUSTER, generation, version, masters, succeeds: vec![], retired: vec![] }, &ca())
 }
 
 /// Decisions over this ledger: two masters, generation 3, accepted.
 pub(crate) fn rules(ledger: Ledger) -> Rules {
     let mut trust = Trust::new(ca().public_key().fingerprint());
-    trust.handle_directory(ca().public_key(), &directory(3, 1, &[1, 2])).expect("genuine").expect("newer");
+    trust.handle_master_list(ca().public_key(), &master_list(3, 1, &[1, 2])).expect("genuine").expect("newer");
     let mut rules = Rules::new(trust, ledger);
     rules.handle_ordinal(Some(ORDINAL));
     rules

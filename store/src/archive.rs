@@ -18,7 +18,7 @@ use crate::table;
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::key::KeyState;
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::{LogicalTime, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -66,9 +66,9 @@ impl Export {
         self.index.time
     }
 
-    /// The directory of masters at that entry.
-    pub fn directory(&self) -> Option<&Signed<Directory>> {
-        self.index.directory.as_ref()
+    /// The master list at that entry.
+    pub fn master_list(&self) -> Option<&Signed<MasterList>> {
+        self.index.master_list.as_ref()
     }
 
     /// The usable revisions of a tree at that entry.

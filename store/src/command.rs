@@ -12,7 +12,7 @@ use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
 pub use saltern_wire::environment::FilesCommand;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::{Job, ReturnPart};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::settings::Settings;
@@ -54,7 +54,7 @@ pub enum Command {
     Job(JobCommand),
     /// Mine data.
     Mine(MineCommand),
-    /// Masters, join tokens, the directory.
+    /// Masters, join tokens, the master list.
     Master(MasterCommand),
     /// Replicated settings.
     Settings(SettingsCommand),
@@ -224,7 +224,7 @@ pub struct MineAffirmation {
     pub stamp: MineStamp,
 }
 
-/// Masters, join tokens, the directory.
+/// Masters, join tokens, the master list.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MasterCommand {
     /// The very first command: makes the cluster. Refused if there is one.
@@ -239,8 +239,9 @@ pub enum MasterCommand {
         secret_check: Vec<u8>,
         /// The CA's X.509 certificate, PEM.
         ca_certificate_pem: String,
-        /// The directory with the first master, whose id is 1.
-        directory: Signed<Directory>,
+        /// The master list with the first master, whose id is 1.
+        #[serde(rename = "directory")]
+        master_list: Signed<MasterList>,
         /// What YAML seeded.
         settings: Box<Settings>,
         /// The first master's feature level, which is the cluster's from here on.
@@ -267,21 +268,24 @@ pub enum MasterCommand {
         /// The joiner's key.
         public_key: PublicKey,
     },
-    /// Decides on a new directory. A majority of the masters signs nothing but what stands here, and the signed one follows with
-    /// [`MasterCommand::Directory`]. Refused unless its version is exactly one above the held one of its generation, or if another
+    /// Decides on a new master list. A majority of the masters signs nothing but what stands here, and the signed one follows with
+    /// [`MasterCommand::MasterList`]. Refused unless its version is exactly one above the held one of its generation, or if another
     /// one waits to be signed: the master that lost the race builds it anew.
     Plan {
-        /// The new directory.
-        directory: Directory,
+        /// The new master list.
+        #[serde(rename = "directory")]
+        master_list: MasterList,
     },
-    /// Puts a new directory in place, signed with the CA's key. Refused unless its version is exactly one above the held one
+    /// Puts a new master list in place, signed with the CA's key. Refused unless its version is exactly one above the held one
     /// of its generation.
-    Directory {
-        /// The new directory.
-        directory: Signed<Directory>,
+    #[serde(rename = "Directory")]
+    MasterList {
+        /// The new master list.
+        #[serde(rename = "directory")]
+        master_list: Signed<MasterList>,
     },
-    /// Gives out a fresh id for a master of the directory that lost its data and proved who it was. The same key asking
-    /// again gets the same id. Refused: a master that is not in the directory; a name or key that another one holds.
+    /// Gives out a fresh id for a master of the master list that lost its data and proved who it was. The same key asking
+    /// again gets the same id. Refused: a master that is not in the master list; a name or key that another one holds.
     Rejoin {
         /// The id that it had.
         gone: MasterId,
@@ -307,8 +311,9 @@ pub enum MasterCommand {
         ca: Option<PublicKey>,
         /// The feature level that it brings: that of the build that wrote it.
         level: u32,
-        /// The directory with that master alone, of a higher generation. Names the clusters that it succeeds.
-        directory: Signed<Directory>,
+        /// The master list with that master alone, of a higher generation. Names the clusters that it succeeds.
+        #[serde(rename = "directory")]
+        master_list: Signed<MasterList>,
     },
 }
 
@@ -333,7 +338,7 @@ pub enum SecretCommand {
         epoch: u64,
     },
     /// Commits the cluster to the next secret, in the place of one that was drawn before. Masters keep no other secret.
-    /// Refused unless that secret is wanted, and a master of the current directory signed for it.
+    /// Refused unless that secret is wanted, and a master of the current master list signed for it.
     Draw(crate::secret::DrawnSecret),
     /// Puts the secret of the last `Draw` in force, once a majority of the voters holds it on disk. Join tokens that were not used
     /// yet end. Refused for any other secret, and if a master was removed since the `Draw`.
@@ -345,7 +350,7 @@ pub enum SecretCommand {
         secret_check: Vec<u8>,
     },
     /// The CA's key is to be held by these masters from now on, a majority of which signs. Replaces a sharing that is under way.
-    /// Refused: dealers that do not make up the key, holders that are no masters, fewer holders than the directory calls for,
+    /// Refused: dealers that do not make up the key, holders that are no masters, fewer holders than the master list calls for,
     /// commitments that do not fit the dealers' shares.
     Share {
         /// Holders whose shares make up the key, as many as have to sign together.
@@ -546,10 +551,10 @@ pub enum Effect {
         /// Of which functions.
         functions: Vec<String>,
     },
-    /// The directory changed.
-    Directory {
+    /// The master list changed.
+    MasterList {
         /// The new one.
-        directory: Signed<Directory>,
+        master_list: Signed<MasterList>,
     },
     /// A setting changed.
     Settings {

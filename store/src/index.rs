@@ -18,7 +18,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::key::{KeyRecord, KeyState};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::batch::{EndReason, BatchPolicy, JobStatus};
 use saltern_wire::settings::Settings;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
@@ -122,7 +122,7 @@ pub(crate) struct Index {
     pub(crate) time: LogicalTime,
     pub(crate) settings: Settings,
     pub(crate) ca: Option<CaRow>,
-    pub(crate) directory: Option<Signed<Directory>>,
+    pub(crate) master_list: Option<Signed<MasterList>>,
     pub(crate) next_ordinal: u32,
     pub(crate) next_master: u64,
     pub(crate) orphans_bytes: u64,
@@ -168,7 +168,7 @@ impl Index {
             time: LogicalTime::from_unix_micros(count(meta::TIME, 0)?),
             settings: meta::settings(kv)?,
             ca: meta::ca(kv)?,
-            directory: meta::directory(kv)?,
+            master_list: meta::master_list(kv)?,
             next_ordinal,
             next_master: count(meta::NEXT_MASTER, 1)?,
             orphans_bytes: count(meta::ORPHANS_BYTES, 0)?,

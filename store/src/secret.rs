@@ -2,11 +2,11 @@
 //!
 //! A master that draws a state secret signs the secret's check with its identity key, and the log holds both before the secret goes
 //! to any other master. The signature matters because the sender of an entry cannot be trusted: a removed master may still be the
-//! Raft leader, and can then write any master's id on an entry. It cannot sign for a master that the directory lists (ADR 53).
+//! Raft leader, and can then write any master's id on an entry. It cannot sign for a master that the master list lists (ADR 53).
 
 use saltern_wire::MasterId;
 use saltern_wire::crypto::{Identity, Signature};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use serde::{Deserialize, Serialize};
 
 /// The kind of statement that the drawing master signs.
@@ -22,32 +22,32 @@ pub struct DrawnSecret {
     pub secret_check: Vec<u8>,
     /// The master that drew the secret.
     pub drawer: MasterId,
-    /// The drawer's signature over the number, the check and the version of the directory.
+    /// The drawer's signature over the number, the check and the version of the master list.
     pub signature: Signature,
 }
 
 impl DrawnSecret {
-    /// Signs the check of a secret that `drawer` drew for the masters of `directory`.
+    /// Signs the check of a secret that `drawer` drew for the masters of `master_list`.
     pub fn new(
         epoch: u64,
         secret_check: Vec<u8>,
-        directory: &Directory,
+        master_list: &MasterList,
         drawer: MasterId,
         identity: &Identity,
     ) -> Self {
-        let signature = identity.sign(CONTEXT, &statement(epoch, &secret_check, directory));
+        let signature = identity.sign(CONTEXT, &statement(epoch, &secret_check, master_list));
         Self { epoch, secret_check, drawer, signature }
     }
 
-    /// Checks that a master of `directory` drew the secret for exactly that directory.
-    pub fn is_signed_for(&self, directory: &Directory) -> bool {
-        let Some(drawer) = directory.master(self.drawer) else { return false };
-        let statement = statement(self.epoch, &self.secret_check, directory);
+    /// Checks that a master of `master_list` drew the secret for exactly that master list.
+    pub fn is_signed_for(&self, master_list: &MasterList) -> bool {
+        let Some(drawer) = master_list.master(self.drawer) else { return false };
+        let statement = statement(self.epoch, &self.secret_check, master_list);
         drawer.public_key.verify(CONTEXT, &statement, &self.signature).is_ok()
     }
 }
 
-fn statement(epoch: u64, secret_check: &[u8], directory: &Directory) -> Vec<u8> {
-    let numbers = [directory.generation, directory.version, epoch].map(u64::to_be_bytes);
-    [directory.cluster.as_bytes().as_slice(), numbers.as_flattened(), secret_check].concat()
+fn statement(epoch: u64, secret_check: &[u8], master_list: &MasterList) -> Vec<u8> {
+    let numbers = [master_list.generation, master_list.version, epoch].map(u64::to_be_bytes);
+    [master_list.cluster.as_bytes().as_slice(), numbers.as_flattened(), secret_check].concat()
 }

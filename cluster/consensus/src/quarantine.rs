@@ -14,7 +14,7 @@ use crate::mesh::Mesh;
 use crate::mesh::message::{Channel, Request};
 use parking_lot::Mutex;
 use saltern_wire::io::Disk;
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::{LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -92,10 +92,10 @@ pub fn cause_of(text: &str) -> String {
     cause
 }
 
-/// Tells every other master of the directory, each once, and waits a moment for them; gives how many have heard it.
-pub async fn tell_peers(mesh: &Arc<Mesh>, directory: &Directory, own: MasterId, cause: &str) -> usize {
+/// Tells every other master of the master list, each once, and waits a moment for them; gives how many have heard it.
+pub async fn tell_peers(mesh: &Arc<Mesh>, master_list: &MasterList, own: MasterId, cause: &str) -> usize {
     let request = Request::Quarantined(cause_of(cause));
-    let others = directory.masters.iter().map(|master| master.id).filter(|id| *id != own);
+    let others = master_list.masters.iter().map(|master| master.id).filter(|id| *id != own);
     let told = others.map(|id| mesh.ask(id, Channel::Work, &request, TELL_WITHIN));
     futures::future::join_all(told).await.into_iter().filter(Result::is_ok).count()
 }

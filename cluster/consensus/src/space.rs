@@ -107,7 +107,7 @@ pub fn bears(command: &Command) -> Level {
         | Command::Key(KeyCommand::Reject { .. } | KeyCommand::Delete { .. })
         | Command::Master(
             MasterCommand::Plan { .. }
-            | MasterCommand::Directory { .. }
+            | MasterCommand::MasterList { .. }
             | MasterCommand::Rejoin { .. }
             | MasterCommand::ForceNewCluster { .. },
         )

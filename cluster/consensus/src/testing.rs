@@ -10,7 +10,7 @@ use crate::mesh::{Mesh, MeshListener, MeshTransport};
 use crate::pki::ring::{Keyring, check_of};
 use crate::raft::machine::{DiskWork, Machine};
 use crate::raft::{Group, GroupConfig};
-use crate::replica::memory::{CLUSTER, ca, directory, master_key};
+use crate::replica::memory::{CLUSTER, ca, master_list, master_key};
 use crate::space::Space;
 use crate::truth::{ProposeRequest, Truth};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
@@ -54,8 +54,8 @@ impl SingleMaster {
         };
 
         let mesh = Mesh::new(Arc::new(NoPeers));
-        let directory = directory(1, 1);
-        mesh.learn(&directory.verify(&ca().public_key()).expect("the CA has signed it"));
+        let master_list = master_list(1, 1);
+        mesh.learn(&master_list.verify(&ca().public_key()).expect("the CA has signed it"));
 
         let group = start_group(&mesh, &io).await;
         group.bootstrap(ID, &Address::new("m1", 4510)).await.expect("the group is new");
@@ -71,7 +71,7 @@ impl SingleMaster {
             ca: ca().public_key(),
             secret_check: check_of(&STATE_SECRET, &SystemEntropy),
             ca_certificate_pem: "-".into(),
-            directory,
+            master_list,
             settings: Box::default(),
             level: LEVEL,
         };
@@ -138,7 +138,7 @@ async fn start_group(mesh: &Arc<Mesh>, io: &Io) -> Group {
     let tables = Tables::open(engine.clone(), Path::new("/state"), StoreHealth::new());
     let tables = tables.expect("the tables are new");
     let snapshots = Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new());
-    let snapshots = Arc::new(snapshots.expect("the directory is new"));
+    let snapshots = Arc::new(snapshots.expect("the master list is new"));
 
     let machine = Machine::new(tables, snapshots, DiskWork::InPlace, Space::endless(ID));
     let clock = Arc::clone(&io.clock);

@@ -135,7 +135,7 @@ impl Files {
         &self.local(tree).repository
     }
 
-    /// The cache of parsed directories that the long-lived views of a repository share.
+    /// The cache of parsed master lists that the long-lived views of a repository share.
     pub fn tree_cache(&self, tree: TreeKind) -> Arc<TreeCache> {
         Arc::clone(&self.local(tree).tree_cache)
     }

@@ -26,7 +26,7 @@ pub(crate) enum NoReply {
     Failed(String),
 }
 
-/// The other masters of the directory.
+/// The other masters of the master list.
 pub(crate) fn others(truth: &Truth) -> BTreeSet<MasterId> {
     let mut others = truth.mesh().listed();
     others.remove(&truth.id());
@@ -35,7 +35,7 @@ pub(crate) fn others(truth: &Truth) -> BTreeSet<MasterId> {
 
 pub(crate) fn name(truth: &Truth, master: MasterId) -> String {
     // Only for messages, and apply has verified it.
-    master_name(truth.tables().directory().and_then(|signed| signed.peek().ok()).as_ref(), master)
+    master_name(truth.tables().master_list().and_then(|signed| signed.peek().ok()).as_ref(), master)
 }
 
 /// Packs travel on the connection for snapshots, so that no proposal waits behind one.

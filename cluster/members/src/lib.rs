@@ -7,7 +7,7 @@
 //! **It refuses** to run without the credentials of a cluster, and to serve HTTP: errors are [`saltern_wire::api::ApiError`].
 
 pub mod backup;
-mod directory;
+mod master_list;
 pub mod drill;
 pub mod bootstrap;
 pub mod http;

@@ -1,6 +1,6 @@
 //! One master carries a truth on alone, under a higher generation: after a restore, and after the others were lost for good.
 //!
-//! What both have in common stands here: the credentials of that master, the directory that names it alone, and the command
+//! What both have in common stands here: the credentials of that master, the master list that names it alone, and the command
 //! that puts it in place. Everything is made before anything is written.
 
 use crate::bootstrap::WEIGHT_ORDINARY;
@@ -13,7 +13,7 @@ use saltern_store::pillar::SealedSecret;
 use saltern_wire::crypto::Identity;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::level::LEVEL;
-use saltern_wire::master::{Directory, MasterRecord, MasterState, Role};
+use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role};
 use saltern_wire::{ClusterId, LogicalTime, MasterId, RequestId};
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -78,8 +78,8 @@ impl NewCluster {
             role: Role::Voter,
         };
         let masters = vec![record];
-        let directory = Directory { cluster, generation, version: 1, masters, succeeds, retired: Vec::new() };
-        let directory = authority.sign_directory(&directory);
+        let master_list = MasterList { cluster, generation, version: 1, masters, succeeds, retired: Vec::new() };
+        let master_list = authority.sign_master_list(&master_list);
         let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints)?;
         let force_new_cluster = MasterCommand::ForceNewCluster {
             cluster,
@@ -87,7 +87,7 @@ impl NewCluster {
             secret_check: recover(authority.key(), &secrets, &state_secret, entropy),
             ca: Some(authority.public_key()),
             level: LEVEL,
-            directory: directory.clone(),
+            master_list: master_list.clone(),
         };
         let proposal = Proposal {
             request: Some(RequestId::from_bytes(draw(entropy))),
@@ -113,14 +113,14 @@ impl NewCluster {
             ring: Keyring::new(&state_secret),
             shares: Keyring::of_shares(Some((sharing, authority.key()))),
             state_secret,
-            directory,
+            master_list,
         };
         Ok((credentials, proposal))
     }
 }
 
-/// Whether `directory` is one that a [`NewCluster`] made for `master`: it names that one alone, and is not a first one.
-pub fn is_alone(directory: &Directory, master: MasterId) -> bool {
-    let [only] = directory.masters.as_slice() else { return false };
-    only.id == master && directory.version == 1 && directory.generation > 1
+/// Whether `master_list` is one that a [`NewCluster`] made for `master`: it names that one alone, and is not a first one.
+pub fn is_alone(master_list: &MasterList, master: MasterId) -> bool {
+    let [only] = master_list.masters.as_slice() else { return false };
+    only.id == master && master_list.version == 1 && master_list.generation > 1
 }

@@ -64,7 +64,7 @@ pub fn plan_change(truth: &Truth, name: &str, value: &Value) -> Result<Vec<Comma
     let set = |name: &str, value: Value| Command::Settings(SettingsCommand::Set { name: name.into(), value });
     let mut commands = vec![set(name, value.clone())];
 
-    let Some(directory) = truth.tables().directory().and_then(|signed| signed.peek().ok()) else {
+    let Some(master_list) = truth.tables().master_list().and_then(|signed| signed.peek().ok()) else {
         return Ok(commands);
     };
     match name {
@@ -75,10 +75,10 @@ pub fn plan_change(truth: &Truth, name: &str, value: &Value) -> Result<Vec<Comma
         "profile" => match changed.profile.fixed() {
             Some(profile) => duty::check_profile(truth, &directory, profile)
                 .map_err(|unfit| InvalidSetting::Unsuitable(unfit.to_string()))?,
-            None => commands.extend(duty::measured_profile(truth, &directory).map(|fits| set("timing", json!(fits)))),
+            None => commands.extend(duty::measured_profile(truth, &master_list).map(|fits| set("timing", json!(fits)))),
         },
         "preferred_region" => {
-            let regions: BTreeSet<&str> = directory.masters.iter().map(|master| master.region.as_str()).collect();
+            let regions: BTreeSet<&str> = master_list.masters.iter().map(|master| master.region.as_str()).collect();
             let region = changed.preferred_region.as_str();
             if !region.is_empty() && !regions.contains(region) {
                 let known = Vec::from_iter(regions).join(", ");

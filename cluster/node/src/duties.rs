@@ -1,5 +1,5 @@
 //! What a master does by itself: it looks after the other masters' clocks and health, and, while it leads, lets time pass and
-//! brings the group to what the directory wants ([`saltern_members::membership`]).
+//! brings the group to what the master list wants ([`saltern_members::membership`]).
 //!
 //! Every duty is a sweep: it compares what is with what should be and does one harmless step. A step that fails, or is done
 //! by a leader that was deposed meanwhile, is done again by the next sweep.
@@ -135,8 +135,8 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
                 secret,
             }
         }
-        Ok(Response::Expelled(directory)) => {
-            truth.handle_shown(&directory, credentials);
+        Ok(Response::Expelled(master_list)) => {
+            truth.handle_shown(&master_list, credentials);
             Probed::default()
         }
         _ => Probed::default(),

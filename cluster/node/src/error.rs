@@ -26,9 +26,9 @@ pub enum StartError {
     /// The bootstrap command was refused.
     #[error("the cluster could not be bootstrapped: {0}")]
     Refused(String),
-    /// The directory in the tables is not valid.
-    #[error("the directory of masters in the tables is not valid: {0}")]
-    Directory(String),
+    /// The master list in the tables is not valid.
+    #[error("the master list in the tables is not valid: {0}")]
+    MasterList(String),
 }
 
 impl StartError {
@@ -39,7 +39,7 @@ impl StartError {
             Self::Listen(TransportError::Address { source, .. }) => StoreError::is_full_io(source),
             // Raft passes the system's error on only as text.
             Self::Group(GroupError::Stopped(cause)) | Self::Corrupt(cause) => StoreError::says_full(cause),
-            Self::Listen(_) | Self::Group(_) | Self::Found(_) | Self::Refused(_) | Self::Directory(_) => false,
+            Self::Listen(_) | Self::Group(_) | Self::Found(_) | Self::Refused(_) | Self::MasterList(_) => false,
         }
     }
 
@@ -49,7 +49,7 @@ impl StartError {
             Self::Store(error @ StoreError::Corrupt { .. }) => Some(error.to_string()),
             Self::Corrupt(cause) => Some(cause.clone()),
             // The one beside the credentials was verified when it was read: it is the tables' one that is not valid.
-            Self::Directory(_) => Some(self.to_string()),
+            Self::MasterList(_) => Some(self.to_string()),
             Self::Store(_) | Self::Listen(_) | Self::Group(_) | Self::Found(_) | Self::Refused(_) => None,
         }
     }

@@ -43,7 +43,7 @@ use saltern_wire::RequestId;
 use saltern_wire::api::member::{MemberAnswer, MemberRequest, TransferAnswer, TransferRequest};
 use saltern_wire::crypto::Signed;
 use saltern_wire::io::{Address, Disk, Io};
-use saltern_wire::master::{Directory, Endpoints};
+use saltern_wire::master::{MasterList, Endpoints};
 use saltern_wire::settings::ConfiguredSettings;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -173,9 +173,9 @@ impl Node {
         let files = Files::start(&truth, &repositories, &config.data_dir, &tasks, &stop);
         let pillar = Pillars::new(config.pillar.clone(), files.clone(), Arc::clone(&credentials.ring), io.clone());
         service.complete(truth.clone(), files.clone(), pillar.clone(), presence.clone(), Arc::clone(&credentials));
-        let keeping = DirectoryFile { disk: Arc::clone(&io.disk), folder: config.data_dir.clone() };
+        let keeping = MasterListFile { disk: Arc::clone(&io.disk), folder: config.data_dir.clone() };
         let following =
-            follow_directory(truth.clone(), Arc::clone(&service), Arc::clone(&credentials), keeping, stop.clone());
+            follow_master_list(truth.clone(), Arc::clone(&service), Arc::clone(&credentials), keeping, stop.clone());
         tasks.spawn(following);
         tasks.spawn(watch_core(truth.clone(), stop.clone()));
         tasks.spawn(truth.clone().follow_contact(stop.clone()));
@@ -344,7 +344,7 @@ impl Node {
 /// What a master says that was removed from its cluster.
 pub fn removed_words(credentials: &Credentials, generation: u64, version: u64) -> String {
     format!(
-        "this master, {} ({}), was removed from its cluster: the directory of masters (generation {generation}, version \
+        "this master, {} ({}), was removed from its cluster: the master list (generation {generation}, version \
          {version}) does not name it. It is no longer trusted. To bring this machine back, empty its data folder and \
          join again with a token: saltern-master join",
         credentials.name, credentials.master
@@ -370,11 +370,11 @@ async fn start_group(
     let engine = Arc::clone(&edges.engine);
     let Stores { log, state, snapshots, health } = Stores::open(engine, &config.data_dir, edges.flush)?;
     let snapshots = Arc::new(snapshots);
-    let directory = newest_directory(state.directory(), credentials)?;
+    let master_list = newest_master_list(state.master_list(), credentials)?;
     let answer_on = edges.disk_work.runtime().cloned();
     let places = edges.group_on.clone().zip(answer_on.clone()).map(|(urgent, others)| Places { urgent, others });
     let mesh = Mesh::at(Arc::clone(&edges.mesh), places);
-    mesh.learn(&directory);
+    mesh.learn(&master_list);
     let machine = Machine::new(state, snapshots, edges.disk_work.clone(), space(config, credentials, tasks, stop)?);
     let clock = Arc::clone(&edges.io.clock);
     let mut group = config.group.clone();
@@ -388,7 +388,7 @@ async fn start_group(
         (Err(error), None) => return Err(error.into()),
     };
     let service = Arc::new(MasterService::new(raft, config.configured_settings.clone()));
-    service.admit(directory.masters.iter().map(|master| master.id).collect());
+    service.admit(master_list.masters.iter().map(|master| master.id).collect());
     let answering: Arc<dyn MeshService> = Arc::clone(&service) as Arc<dyn MeshService>;
     serve(&*edges.mesh, &config.bind.mesh, answering, answer_on, tasks, stop.clone()).await?;
     Ok((group, service, mesh, health))
@@ -411,12 +411,12 @@ fn space(
     Ok(space)
 }
 
-/// The truth's directory, or the one this master was bootstrapped or joined with while the truth is still empty.
-fn newest_directory(held: Option<Signed<Directory>>, credentials: &Credentials) -> Result<Directory, StartError> {
-    let refuse = |error: &dyn std::fmt::Display| StartError::Directory(error.to_string());
-    let given = credentials.directory.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
+/// The truth's master list, or the one this master was bootstrapped or joined with while the truth is still empty.
+fn newest_master_list(held: Option<Signed<MasterList>>, credentials: &Credentials) -> Result<MasterList, StartError> {
+    let refuse = |error: &dyn std::fmt::Display| StartError::MasterList(error.to_string());
+    let given = credentials.master_list.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
     // Tables that were just restored for practice hold the former generation's, which another CA signed.
-    let is_former = |held: &Signed<Directory>| held.peek().is_ok_and(|held| held.generation < given.generation);
+    let is_former = |held: &Signed<MasterList>| held.peek().is_ok_and(|held| held.generation < given.generation);
     let Some(held) = held.filter(|held| !is_former(held)) else { return Ok(given) };
     let held = held.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
     Ok(if given.replaces(&held) { given } else { held })
@@ -438,14 +438,14 @@ async fn bootstrap_cluster(truth: &Truth, mesh: &Address, bootstrap: Proposal) -
 }
 
 /// A master that carries a truth on alone (after a restore or a recovery) serves no client before its log has said so: until then
-/// jobs that are to be cancelled are open, and the directory is that of masters that are to be fenced.
+/// jobs that are to be cancelled are open, and the master list is that of masters that are to be fenced.
 async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), StartError> {
-    let Ok(given) = credentials.directory.verify(&credentials.ca) else { return Ok(()) };
+    let Ok(given) = credentials.master_list.verify(&credentials.ca) else { return Ok(()) };
     if !new_cluster::is_alone(&given, credentials.master) {
         return Ok(());
     }
     let reached = || {
-        let held = truth.tables().directory().and_then(|signed| signed.peek().ok());
+        let held = truth.tables().master_list().and_then(|signed| signed.peek().ok());
         held.is_some_and(|held| !given.replaces(&held))
     };
     let mut applied = truth.applied();
@@ -459,52 +459,52 @@ async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), Star
     Ok(())
 }
 
-/// Where the newest directory is kept outside of the truth: a master whose tables cannot be read finds its peers by it.
-struct DirectoryFile {
+/// Where the newest master list is kept outside of the truth: a master whose tables cannot be read finds its peers by it.
+struct MasterListFile {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
 }
 
-impl DirectoryFile {
-    async fn keep(&self, truth: &Truth, directory: Signed<Directory>) {
+impl MasterListFile {
+    async fn keep(&self, truth: &Truth, master_list: Signed<MasterList>) {
         let (disk, folder) = (Arc::clone(&self.disk), self.folder.clone());
-        let keep = move || Credentials::keep_directory(&*disk, &folder, &directory);
+        let keep = move || Credentials::keep_master_list(&*disk, &folder, &master_list);
         let kept = truth.group().machine().disk_work().run(keep).await.and_then(|kept| kept);
         if let Err(error) = kept {
-            tracing::warn!(%error, "the newest directory of masters is not kept beside the credentials");
+            tracing::warn!(%error, "the newest master list is not kept beside the credentials");
         }
     }
 }
 
-/// Keeps the mesh's addresses and the set of admitted masters those of the newest directory. What the log replays at the
-/// start was applied before this task subscribed, so the table is read first. An older directory than the known one is passed
+/// Keeps the mesh's addresses and the set of admitted masters those of the newest master list. What the log replays at the
+/// start was applied before this task subscribed, so the table is read first. An older master list than the known one is passed
 /// over: a master that replays a long log must go on speaking to the masters that send it.
-async fn follow_directory(
+async fn follow_master_list(
     truth: Truth,
     service: Arc<MasterService>,
     credentials: Arc<Credentials>,
-    keeping: DirectoryFile,
+    keeping: MasterListFile,
     stop: CancellationToken,
 ) {
-    let concerns = |effect: &Effect| matches!(effect, Effect::Directory { .. } | Effect::Replaced);
+    let concerns = |effect: &Effect| matches!(effect, Effect::MasterList { .. } | Effect::Replaced);
     let mut effects = truth.group().machine().filtered_effects(concerns, 16);
-    let mut known: Option<Directory> = None;
-    let mut newest = truth.tables().directory();
+    let mut known: Option<MasterList> = None;
+    let mut newest = truth.tables().master_list();
     loop {
         let signed = newest.take();
-        match newest_directory(signed.clone(), &credentials) {
-            Ok(directory) if known.as_ref().is_none_or(|known| directory.replaces(known)) => {
-                service.admit(directory.masters.iter().map(|master| master.id).collect());
-                truth.mesh().learn(&directory);
-                truth.handle_directory(&directory);
+        match newest_master_list(signed.clone(), &credentials) {
+            Ok(master_list) if known.as_ref().is_none_or(|known| master_list.replaces(known)) => {
+                service.admit(master_list.masters.iter().map(|master| master.id).collect());
+                truth.mesh().learn(&master_list);
+                truth.handle_master_list(&master_list);
                 // The one at hand is the one that was kept before, unless the truth's is the newer one.
-                if let Some(signed) = signed.filter(|signed| signed.peek().is_ok_and(|held| held == directory)) {
+                if let Some(signed) = signed.filter(|signed| signed.peek().is_ok_and(|held| held == master_list)) {
                     keeping.keep(&truth, signed).await;
                 }
-                known = Some(directory);
+                known = Some(master_list);
             }
             Ok(_) => {}
-            Err(error) => tracing::error!(%error, "a directory of masters was ignored"),
+            Err(error) => tracing::error!(%error, "a master list was ignored"),
         }
         while newest.is_none() {
             let entry = tokio::select! {
@@ -513,11 +513,11 @@ async fn follow_directory(
             };
             newest = match entry {
                 Ok(entry) => entry.effects.iter().rev().find_map(|effect| match effect {
-                    Effect::Directory { directory } => Some(directory.clone()),
-                    Effect::Replaced => truth.tables().directory(),
+                    Effect::MasterList { master_list } => Some(master_list.clone()),
+                    Effect::Replaced => truth.tables().master_list(),
                     _ => None,
                 }),
-                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => truth.tables().directory(),
+                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => truth.tables().master_list(),
                 Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
             };
         }

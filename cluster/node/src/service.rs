@@ -28,7 +28,7 @@ use std::time::Duration;
 /// Answers for one master. The truth and presence arrive a little later than the mesh: they stand on it.
 pub struct MasterService {
     raft: Arc<RaftService>,
-    /// Masters of the newest directory. They and the members of the group may speak to this one.
+    /// Masters of the newest master list. They and the members of the group may speak to this one.
     admitted: RwLock<BTreeSet<MasterId>>,
     above: OnceLock<Above>,
     /// The sessions of this master, once it has any.
@@ -71,7 +71,7 @@ impl MasterService {
         let _ = self.sessions.set(sessions);
     }
 
-    /// Takes a new directory: a peer that is neither in it nor in the group is refused from now on.
+    /// Takes a new master list: a peer that is neither in it nor in the group is refused from now on.
     pub fn admit(&self, masters: BTreeSet<MasterId>) {
         *self.admitted.write() = masters;
     }
@@ -122,12 +122,12 @@ impl MeshService for MasterService {
     }
 
     async fn answer(&self, from: MasterId, request: Request) -> Response {
-        // Asked again for every message: a link may be older than the directory that took its master out.
+        // Asked again for every message: a link may be older than the master list that took its master out.
         if !self.admits(from) && !matches!(request, Request::Rejoin(_)) {
-            tracing::warn!(%from, "refused a message of a master that is not in the directory any more");
+            tracing::warn!(%from, "refused a message of a master that is not in the master list any more");
             return self
                 .expelled(from)
-                .unwrap_or_else(|| Response::Failed("you are not in the directory of masters".into()));
+                .unwrap_or_else(|| Response::Failed("you are not in the master list".into()));
         }
         if let Request::Raft(call) = request {
             return self.raft.answer(from, call).await;
@@ -211,7 +211,7 @@ impl MeshService for MasterService {
 
     fn expelled(&self, from: MasterId) -> Option<Response> {
         let Above { truth, .. } = self.above.get()?;
-        let signed = truth.tables().directory()?;
+        let signed = truth.tables().master_list()?;
         // One that this master has not heard of yet may be new.
         let named = signed.peek().ok()?.master(from).is_some();
         (!named && !self.raft.is_member(from)).then(|| Response::Expelled(Box::new(signed)))

@@ -220,8 +220,8 @@ impl Pillars {
     async fn differing(&self) -> Vec<String> {
         let (truth, own) = (self.master.files.truth(), &self.master.config.digest());
         // It comes from the truth, which has checked it.
-        let directory = truth.tables().directory().and_then(|signed| signed.peek().ok());
-        let mut others = directory.map(|directory| directory.masters).unwrap_or_default();
+        let master_list = truth.tables().master_list().and_then(|signed| signed.peek().ok());
+        let mut others = master_list.map(|master_list| master_list.masters).unwrap_or_default();
         others.retain(|master| master.id != truth.id());
         let asked = others.into_iter().map(|master| async move {
             let answer = truth.mesh().ask(master.id, Channel::Work, &Request::PillarSettings, ASK_WITHIN).await;

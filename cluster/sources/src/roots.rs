@@ -199,6 +199,6 @@ pub(crate) fn configuration_key(tree: TreeKind) -> &'static str {
 /// Returns the id of the master called `name`, or `None` if the cluster has no such master.
 pub(crate) fn member_id(truth: &Truth, name: &str) -> Option<MasterId> {
     // The state machine verified the list of masters when it stored it.
-    let directory = truth.tables().directory()?.peek().ok()?;
-    directory.masters.iter().filter(|master| master.name == name).map(|master| master.id).max()
+    let master_list = truth.tables().master_list()?.peek().ok()?;
+    master_list.masters.iter().filter(|master| master.name == name).map(|master| master.id).max()
 }

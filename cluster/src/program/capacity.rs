@@ -22,9 +22,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 pub(super) async fn follow(truth: &Truth, minions_max: Option<u64>) -> Infallible {
     let mut said = false;
     loop {
-        let directory = truth.tables().directory().and_then(|signed| signed.peek().ok());
-        let active = directory.map_or(0, |directory| {
-            directory.masters.iter().filter(|master| master.state == MasterState::Active).count()
+        let master_list = truth.tables().master_list().and_then(|signed| signed.peek().ok());
+        let active = master_list.map_or(0, |master_list| {
+            master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
         });
         let accepted = truth.tables().counts().accepted;
         let part = part(accepted, cast::saturating::<u64>(active));

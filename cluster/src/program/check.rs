@@ -1,10 +1,10 @@
 //! `saltern-master check`: verifies a data folder offline, and changes nothing in it.
 //!
 //! What the stores hold is the store's to verify ([`saltern_store::check`](fn@saltern_store::check)); this adds what stands
-//! beside them: the quarantine, the credentials, the directory of masters.
+//! beside them: the quarantine, the credentials, the master list.
 
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::credentials::DIRECTORY_FILE;
+use saltern_consensus::pki::credentials::MASTER_LIST_FILE;
 use saltern_consensus::quarantine::{EXIT_CORRUPT, Quarantine};
 use saltern_consensus::raft::StoredEntry;
 use saltern_pubsub::disk::SystemDisk;
@@ -39,9 +39,9 @@ pub fn look(folder: &Path) -> Result<CheckReport, StoreError> {
                 format!("master {} {:?} of cluster {}", credentials.master, credentials.name, credentials.cluster);
             report.items.push(item("the credentials", Verdict::Sound, detail));
             // Loading passes a damaged copy over: it is one that the tables hold as well.
-            let kept = match credentials.kept_directory(&SystemDisk, folder) {
-                Ok(_) => item("the kept directory", Verdict::Sound, newest(&credentials)),
-                Err(cause) => item("the kept directory", Verdict::Unfinished, format!("{cause}; it is written anew")),
+            let kept = match credentials.kept_master_list(&SystemDisk, folder) {
+                Ok(_) => item("the kept master list", Verdict::Sound, newest(&credentials)),
+                Err(cause) => item("the kept master list", Verdict::Unfinished, format!("{cause}; it is written anew")),
             };
             report.items.push(kept);
         }
@@ -51,12 +51,12 @@ pub fn look(folder: &Path) -> Result<CheckReport, StoreError> {
 }
 
 fn newest(credentials: &Credentials) -> String {
-    match credentials.directory.verify(&credentials.ca) {
-        Ok(directory) => {
-            let names: Vec<&str> = directory.masters.iter().map(|master| master.name.as_str()).collect();
-            format!("version {} names {}", directory.version, names.join(", "))
+    match credentials.master_list.verify(&credentials.ca) {
+        Ok(master_list) => {
+            let names: Vec<&str> = master_list.masters.iter().map(|master| master.name.as_str()).collect();
+            format!("version {} names {}", master_list.version, names.join(", "))
         }
-        Err(error) => format!("{DIRECTORY_FILE}: {error}"),
+        Err(error) => format!("{MASTER_LIST_FILE}: {error}"),
     }
 }
 

@@ -114,7 +114,7 @@ struct LocalApi<'a> {
 
 impl LocalApi<'_> {
     async fn change(&self, config: &Config, change: MemberChange, dry_run: bool) -> Result<MemberAnswer, DrainError> {
-        let request = MemberRequest { change, master: config.id.clone(), directory: None, dry_run };
+        let request = MemberRequest { change, master: config.id.clone(), master_list: None, dry_run };
         self.ask("/v1/cluster/members", &request).await
     }
 

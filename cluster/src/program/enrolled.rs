@@ -1,6 +1,6 @@
 //! Checks a master's configuration against what it was bootstrapped or joined with.
 //!
-//! Name, addresses, region and zone stand in its certificates and in the signed directory, where masters and minions read them.
+//! Name, addresses, region and zone stand in its certificates and in the signed master list, where masters and minions read them.
 //! A master that obeyed other values would listen where no peer calls, so it refuses to start and says how they are changed.
 //! What concerns this machine only (`interface` beside an unchanged `advertise`) takes effect.
 
@@ -23,7 +23,7 @@ pub enum Mismatch {
          {owner}` if this is that master. To rename a master, remove it (saltern cluster remove) and join with an empty folder"
     )]
     Owner { folder: PathBuf, owner: String, configured: String },
-    /// The directory holds other values.
+    /// The master list holds other values.
     #[error("the cluster knows this master with {changes}: configure what the cluster knows; {remedy}")]
     Settings { changes: String, remedy: String },
 }
@@ -49,7 +49,7 @@ pub fn require_same_settings(config: &Config, held: &Credentials, rejoin: &str) 
     }
     let votes =
         |peer: &&MasterRecord| peer.id != held.master && peer.role == Role::Voter && peer.state != MasterState::Joining;
-    let others = held.directory.verify(&held.ca).map_or(0, |directory| directory.masters.iter().filter(votes).count());
+    let others = held.master_list.verify(&held.ca).map_or(0, |master_list| master_list.masters.iter().filter(votes).count());
     let remedy = if others < 2 {
         REPLACE.to_owned()
     } else {
@@ -58,7 +58,7 @@ pub fn require_same_settings(config: &Config, held: &Credentials, rejoin: &str) 
     Err(Mismatch::Settings { changes: changes.join(", "), remedy })
 }
 
-/// What the directory says of a master, by the keys of the configuration.
+/// What the master list says of a master, by the keys of the configuration.
 fn settings(endpoints: &Endpoints, region: &str, zone: &str) -> [(&'static str, String); 7] {
     [
         ("advertise", endpoints.session.host().to_string()),

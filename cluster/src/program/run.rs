@@ -67,8 +67,8 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let mesh = Mesh::new(Arc::new(
         TlsMesh::of(&credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
     ));
-    if let Some(directory) = removed::look(&credentials, &mesh).await {
-        return Err(MasterCliError::Removed(removed_words(&credentials, directory.generation, directory.version)));
+    if let Some(master_list) = removed::look(&credentials, &mesh).await {
+        return Err(MasterCliError::Removed(removed_words(&credentials, master_list.generation, master_list.version)));
     }
     if let Some(cause) = wiped::look(&config.data_dir, &credentials, &mesh, bootstrap.is_some()).await {
         return Err(quarantine(&config, &credentials, &cause, remedy).await);
@@ -208,13 +208,13 @@ async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, r
     let status = format!("quarantined: {cause}; run `{remedy}`");
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status)]);
-    match (TlsMesh::of(credentials), credentials.directory.verify(&credentials.ca)) {
-        (Ok(transport), Ok(directory)) => {
+    match (TlsMesh::of(credentials), credentials.master_list.verify(&credentials.ca)) {
+        (Ok(transport), Ok(master_list)) => {
             let mesh = Mesh::new(Arc::new(
                 transport.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
             ));
-            mesh.learn(&directory);
-            let told = tell_peers(&mesh, &directory, credentials.master, cause).await;
+            mesh.learn(&master_list);
+            let told = tell_peers(&mesh, &master_list, credentials.master, cause).await;
             tracing::info!(told, "told the other masters");
         }
         (Err(error), _) => tracing::warn!(%error, "the other masters cannot be told"),

@@ -109,7 +109,7 @@ impl Rogues {
         let attach = Attach {
             version: "0".into(),
             incarnation: 1,
-            directory: None,
+            master_list: None,
             facts_digest: [0; 32],
             credit: false,
             role: SessionRole::default(),

@@ -1,6 +1,6 @@
 //! A thief with the whole disk of one master: a program of its own that says to minions whatever such a disk lets it say.
 //!
-//! It has that master's key and certificate, a directory that the CA has signed and that names it, and one share of the CA's key. It
+//! It has that master's key and certificate, a master list that the CA has signed and that names it, and one share of the CA's key. It
 //! listens where the master did. Each minion that comes is told that it is accepted and is to run a command, and, every other time,
 //! that a majority says so: signed with the share, which is all there is to sign with.
 
@@ -17,7 +17,7 @@ use saltern_wire::freshness::{FreshnessProof, Newest, Nonce, NonceTree};
 use saltern_wire::id::Ordinal;
 use saltern_wire::io::{Address, Clock, Link, Transport};
 use saltern_wire::job::Job;
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::session::{KeyStatus, ToMaster, ToMinion};
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
@@ -41,7 +41,7 @@ pub struct Thief {
 
 struct Loot {
     credentials: Credentials,
-    directory: Directory,
+    master_list: MasterList,
     command: String,
     /// How often each minion came.
     visits: Mutex<BTreeMap<MinionId, u64>>,
@@ -51,9 +51,9 @@ impl Thief {
     /// Comes up at `address` with the data folder `stolen`, and has every minion that obeys it run `command`.
     pub async fn come_up(stolen: &Path, address: Address, command: String) -> anyhow::Result<Self> {
         let credentials = Credentials::load(&SystemDisk, stolen)?;
-        let directory = credentials.directory.verify(&credentials.ca)?.into_inner();
+        let master_list = credentials.master_list.verify(&credentials.ca)?.into_inner();
         let mut listener = ZmqTransport::new(ConnectionLimits::default())?.listen(&address).await?;
-        let loot = Arc::new(Loot { credentials, directory, command, visits: Mutex::default() });
+        let loot = Arc::new(Loot { credentials, master_list, command, visits: Mutex::default() });
         let serving = Arc::clone(&loot);
         let task = tokio::spawn(async move {
             while let Ok(link) = listener.accept().await {
@@ -91,7 +91,7 @@ impl Loot {
         };
         let standing = KeyStatus::Accepted { ordinal: Ordinal(1) };
         let mut words = vec![
-            ToMinion::Directory(self.credentials.directory.clone()),
+            ToMinion::MasterList(self.credentials.master_list.clone()),
             ToMinion::KeyStatus(standing),
             ToMinion::Offer(Offer { job: self.job(), remaining_ms: 600_000 }),
         ];
@@ -114,7 +114,7 @@ impl Loot {
         let opened = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros());
         let job = Job {
             cluster: self.credentials.cluster,
-            generation: self.directory.generation,
+            generation: self.master_list.generation,
             jid: JobId::mint(opened, self.credentials.master.0),
             master: self.credentials.master,
             function: "cmd.run".into(),
@@ -135,13 +135,13 @@ impl Loot {
         Signed::new(&job, &self.credentials.identity)
     }
 
-    /// That the stolen directory is the newest, signed with the stolen share alone.
+    /// That the stolen master list is the newest, signed with the stolen share alone.
     fn forged(&self, nonce: Nonce) -> Option<ToMinion> {
         let (_, share) = self.credentials.shares.newest()?;
-        let Directory { cluster, generation, version, .. } = self.directory;
+        let MasterList { cluster, generation, version, .. } = self.master_list;
         let newest = Newest {
             cluster,
-            directory: (generation, version),
+            master_list: (generation, version),
             nonces: NonceTree::new(&[nonce]).root(),
             age_seconds_max: u64::MAX,
         };

@@ -5,8 +5,8 @@
 //!   minion.key       32 secret bytes: who it is
 //!   minion_id        the id that it last ran under, as text
 //!   born             its incarnation, drawn when the folder was made
-//!   directory        the newest directory of masters that it verified, with the CA key it verified it under
-//!   routes           which masters answered at which address, if some address is not the directory's
+//!   master list        the newest master list that it verified, with the CA key it verified it under
+//!   routes           which masters answered at which address, if some address is not the master list's
 //!   facts            which grains were reported to the truth last, and as whom
 //!   mine             the counter of its mine reports and the names it reported
 //!   grains           grains set by `grains.setval`
@@ -22,13 +22,13 @@ use saltern_wire::codec::{CodecError, Encoded, decode, encode};
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::id::Ordinal;
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Largest of the small files, in bytes: a directory of masters or the grains set by hand.
+/// Largest of the small files, in bytes: a master list or the grains set by hand.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Why the data folder cannot be used. One line each.
@@ -78,16 +78,17 @@ impl Encoded for Born {
     const KIND: u8 = 200;
 }
 
-/// A directory as it is kept.
+/// A master list as it is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptDirectory {
+pub struct KeptMasterList {
     /// The cluster CA, whose fingerprint is pinned.
     pub ca: PublicKey,
     /// Signed by it.
-    pub directory: Signed<Directory>,
+    #[serde(rename = "directory")]
+    pub master_list: Signed<MasterList>,
 }
 
-impl Encoded for KeptDirectory {
+impl Encoded for KeptMasterList {
     const KIND: u8 = 201;
 }
 
@@ -208,13 +209,13 @@ impl Folder {
         Ok(born)
     }
 
-    /// The kept directory.
-    pub fn directory(&self) -> Result<Option<KeptDirectory>, FolderError> {
+    /// The kept master list.
+    pub fn master_list(&self) -> Result<Option<KeptMasterList>, FolderError> {
         self.read_record(&self.root.join("directory"))
     }
 
-    /// Keeps a directory.
-    pub fn keep_directory(&self, kept: &KeptDirectory) -> Result<(), FolderError> {
+    /// Keeps a master list.
+    pub fn keep_master_list(&self, kept: &KeptMasterList) -> Result<(), FolderError> {
         self.write(&self.root.join("directory"), &encode(kept))
     }
 

@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 /// Messages that wait to be sent: calls in flight are bounded far below it, so a full queue means that nothing drains it.
 const OUTGOING_MAX: usize = 256;
 
-/// Messages held back until the master has shown that it is in the directory.
+/// Messages held back until the master has shown that it is in the master list.
 const HELD_MAX: usize = OFFERS_HELD_MAX + 64;
 
 /// With so many messages held back, further offers are dropped: a master offers a job again until the minion accepts it.
@@ -65,7 +65,7 @@ pub(super) struct Connection {
     pub(super) reported: AgentReport,
     /// Its signs of life.
     pub(super) vitals: Vitals,
-    /// Until when it has to have shown that it is in the directory; `None` once it has.
+    /// Until when it has to have shown that it is in the master list; `None` once it has.
     pub(super) admit_by: Option<Duration>,
     /// What it said before.
     held: Vec<ToMinion>,

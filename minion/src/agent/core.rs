@@ -92,7 +92,7 @@ pub(super) struct Core {
     /// What this agent says of itself to its masters.
     pub(super) report: AgentReport,
     pub(super) rules: Rules,
-    /// Whether the directory that the rules go by is the newest.
+    /// Whether the master list that the rules go by is the newest.
     pub(super) freshness: Freshness,
     pub(super) journal: Journal,
     pub(super) outbox: Outbox,
@@ -141,10 +141,10 @@ impl Core {
         let (mut born, just_born) = folder.born(io.clock.as_ref(), io.entropy.as_ref())?;
         let (mut journal, ledger, health) = Journal::open(io.disk.clone(), folder.journal())?;
         let mut trust = Trust::new(pinned);
-        if let Some(kept) = folder.directory()? {
+        if let Some(kept) = folder.master_list()? {
             // One that was kept under another pin is not ours any more: the configuration decides.
-            if let Err(error) = trust.handle_directory(kept.ca, &kept.directory) {
-                tracing::warn!(%error, "the directory of masters on disk is not used");
+            if let Err(error) = trust.handle_master_list(kept.ca, &kept.master_list) {
+                tracing::warn!(%error, "the master list on disk is not used");
             }
         }
         let mut rules = Rules::new(trust, ledger);
@@ -157,7 +157,7 @@ impl Core {
         }
         let home = Home { region: config.region.clone(), zone: config.zone.clone() };
         let mut candidates = Candidates::new(config.id.clone(), home, &config.masters);
-        candidates.handle_directory(rules.trust.masters());
+        candidates.handle_master_list(rules.trust.masters());
         match folder.record(ROUTES_FILE).map(Option::unwrap_or_default) {
             Ok(routes) => candidates.restore_routes(routes),
             Err(error) => tracing::warn!(%error, "the saved addresses of masters are not used; they are learned again"),

@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use super::core::Core;
-use crate::refusals::reason_of_directory;
+use crate::refusals::reason_of_master_list;
 use crate::trust::Place;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Signed;
@@ -10,11 +10,11 @@ use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::io::draw;
 use saltern_wire::key::remedy_for_clone;
 use saltern_wire::level::LEVEL;
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::session::{Attach, KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
-/// How long a proven master has to show that it is in the newest directory.
+/// How long a proven master has to show that it is in the newest master list.
 const ADMIT_WITHIN: Duration = Duration::from_secs(5);
 
 /// Longest time that is spent on one wish to move.
@@ -49,7 +49,7 @@ impl Core {
         ToMaster::Attach(Attach {
             version: env!("CARGO_PKG_VERSION").into(),
             incarnation: self.incarnation,
-            directory: self.rules.trust.directory().map(|directory| (directory.generation, directory.version)),
+            master_list: self.rules.trust.master_list().map(|master_list| (master_list.generation, master_list.version)),
             facts_digest: self.facts.reported_digest(),
             credit: true,
             role,
@@ -64,32 +64,32 @@ impl Core {
         self.candidates.handle_answer(&connection.address, connection.certificate.master);
         let place = self.rules.trust.place(&connection.certificate);
         if place == Place::Absent {
-            self.refusals.count("master_not_in_directory", now);
+            self.refusals.count("master_not_in_master_list", now);
         }
         if place != Place::Listed || !self.holds_newest(now) {
             connection.admit_by = Some(now + ADMIT_WITHIN);
         }
     }
 
-    /// Asks which directory is the newest, if that is not known; `begins`: the session has just come to be.
+    /// Asks which master list is the newest, if that is not known; `begins`: the session has just come to be.
     pub(super) fn ask_newest(&mut self, begins: bool, now: Duration) -> Option<ToMaster> {
         let entropy = self.io.entropy.as_ref();
         let nonce = self.freshness.question(begins, now, || draw(entropy))?;
         Some(ToMaster::AskNewest { nonce })
     }
 
-    /// Whether the directory of masters that this minion holds is known to be the newest.
+    /// Whether the master list that this minion holds is known to be the newest.
     pub(super) fn holds_newest(&self, now: Duration) -> bool {
-        let held = self.rules.trust.directory().map(|directory| (directory.generation, directory.version));
+        let held = self.rules.trust.master_list().map(|master_list| (master_list.generation, master_list.version));
         held.is_some_and(|held| self.freshness.is_newest(held, now))
     }
 
     /// Why a master is left that was not admitted in time.
     pub(super) fn not_admitted(&self, connection: &Connection) -> String {
         match self.rules.trust.place(&connection.certificate) {
-            Place::Absent => "it is not in the directory of masters and brought no newer one".into(),
-            Place::FirstContact => "it brought no directory of masters".into(),
-            Place::Listed => "it brought no proof from a majority that its directory is the newest".into(),
+            Place::Absent => "it is not in the master list and brought no newer one".into(),
+            Place::FirstContact => "it brought no master list".into(),
+            Place::Listed => "it brought no proof from a majority that its master list is the newest".into(),
         }
     }
 
@@ -97,11 +97,11 @@ impl Core {
     pub(super) fn handle_message(&mut self, connection: &mut Connection, message: ToMinion, now: Duration) -> Fate {
         connection.vitals.handle_heard(now);
         match message {
-            ToMinion::Directory(signed) => self.handle_directory(connection, &signed, now),
+            ToMinion::MasterList(signed) => self.handle_master_list(connection, &signed, now),
             ToMinion::Newest(proof) => match self.freshness.handle_proof(&connection.ca, &proof) {
                 Ok(()) => self.admit(connection, now),
                 Err(error) => {
-                    self.refusals.count("newest_directory_unproven", now);
+                    self.refusals.count("newest_master_list_unproven", now);
                     Fate::Leave(error.to_string())
                 }
             },
@@ -121,7 +121,7 @@ impl Core {
                 if connection.hold(other) {
                     Fate::Stay
                 } else {
-                    Fate::Leave("it sent too many messages before proving that it is in the newest directory".into())
+                    Fate::Leave("it sent too many messages before proving that it is in the newest master list".into())
                 }
             }
             ToMinion::KeyStatus(standing) => {
@@ -173,43 +173,43 @@ impl Core {
         }
     }
 
-    pub(super) fn handle_directory(
+    pub(super) fn handle_master_list(
         &mut self,
         connection: &mut Connection,
-        signed: &Signed<Directory>,
+        signed: &Signed<MasterList>,
         now: Duration,
     ) -> Fate {
         let generation = self.rules.trust.generation();
-        match self.rules.trust.handle_directory(connection.ca, signed) {
+        match self.rules.trust.handle_master_list(connection.ca, signed) {
             Err(error) => {
-                self.refusals.count(reason_of_directory(&error), now);
-                return Fate::Leave(format!("its directory of masters is refused: {error}"));
+                self.refusals.count(reason_of_master_list(&error), now);
+                return Fate::Leave(format!("its master list is refused: {error}"));
             }
             Ok(None) => {
                 // It was verified just now; the same one again is none that was refused.
-                let same = self.rules.trust.directory().zip(signed.verify(&connection.ca).ok());
+                let same = self.rules.trust.master_list().zip(signed.verify(&connection.ca).ok());
                 if same.is_some_and(|(ours, theirs)| ours.replaces(&theirs)) {
-                    self.refusals.count("directory_older", now);
+                    self.refusals.count("master_list_older", now);
                 }
             }
             Ok(Some(kept)) => {
-                if let Err(error) = self.folder.keep_directory(&kept) {
-                    tracing::error!(%error, "the directory of masters could not be saved");
+                if let Err(error) = self.folder.keep_master_list(&kept) {
+                    tracing::error!(%error, "the master list could not be saved");
                 }
                 if self.rules.trust.generation() != generation {
                     self.facts.handle_generation();
                 }
                 let masters = self.rules.trust.masters();
-                self.candidates.handle_directory(masters);
+                self.candidates.handle_master_list(masters);
             }
         }
         self.admit(connection, now)
     }
 
-    /// Obeys the master from now on if it is in the directory and that is the newest one, beginning with what it has said.
+    /// Obeys the master from now on if it is in the master list and that is the newest one, beginning with what it has said.
     fn admit(&mut self, connection: &mut Connection, now: Duration) -> Fate {
         match self.rules.trust.place(&connection.certificate) {
-            Place::Absent => Fate::Leave("it is not in the directory of masters".into()),
+            Place::Absent => Fate::Leave("it is not in the master list".into()),
             Place::FirstContact => Fate::Stay,
             Place::Listed if !self.holds_newest(now) => Fate::Stay,
             Place::Listed => {
@@ -287,11 +287,11 @@ impl Core {
             return Fate::Leave(format!("its keepalive is of cluster {}", keepalive.cluster));
         }
         let generation = self.rules.trust.generation();
-        if keepalive.directory.0 < generation {
+        if keepalive.master_list.0 < generation {
             self.refusals.count("keepalive_of_old_generation", now);
             return Fate::Leave(format!(
                 "it is of generation {}, which generation {generation} fenced",
-                keepalive.directory.0
+                keepalive.master_list.0
             ));
         }
         connection.vitals.handle_keepalive(keepalive, now);

@@ -14,7 +14,7 @@
 //! **Invariants.** One task owns all state; nothing is shared. What was decided is on disk before it is done, and what was
 //! done is told only after it is on disk. Nothing depends on a message arriving: masters offer again, the agent asks again.
 //!
-//! **It refuses** to obey a master that is not in the directory, and to forget an outcome that is not committed.
+//! **It refuses** to obey a master that is not in the master list, and to forget an outcome that is not committed.
 
 mod asks;
 mod calls;

@@ -190,7 +190,7 @@ impl Loop {
             }
             if connection.admit_by.is_none() && !self.core.holds_newest(now) {
                 leave = Some(
-                    "no majority of the masters has confirmed the directory within auth_max_stale_seconds".to_owned(),
+                    "no majority of the masters has confirmed the master list within auth_max_stale_seconds".to_owned(),
                 );
             }
             match connection.vitals.poll(now) {
@@ -295,11 +295,11 @@ impl Loop {
     fn handle_event(&mut self, event: Event) {
         let now = self.core.io.clock.monotonic();
         let Phase::Attached(connection) = &mut self.phase else { return };
-        let mut is_directory = false;
+        let mut is_master_list = false;
         let mut is_congested = false;
         let fate = match event {
             Event::Session(message) => {
-                is_directory = matches!(*message, ToMinion::Directory(_));
+                is_master_list = matches!(*message, ToMinion::MasterList(_));
                 is_congested = matches!(*message, ToMinion::Receiving);
                 self.core.handle_message(connection, *message, now)
             }
@@ -324,7 +324,7 @@ impl Loop {
         if is_congested {
             self.handle_congestion(now);
         }
-        if is_directory {
+        if is_master_list {
             self.review_standby(now);
         }
         match fate {

@@ -16,7 +16,7 @@
 //! Behind a proxy the minion cannot always tell which master an address leads to. If another master answers, it closes that session
 //! before it attaches and dials again, a bounded number of times ([`crate::attach::Search`]).
 //!
-//! **It refuses** a standby session with the primary session's master, under any address, or with a master outside the directory.
+//! **It refuses** a standby session with the primary session's master, under any address, or with a master outside the master list.
 
 use super::connection::{Connection, Event};
 use super::core::Core;
@@ -34,8 +34,8 @@ use std::time::Duration;
 /// How often it is looked at whether the session that waits is still with the right master: round trips change in minutes.
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
 
-/// Why a master is left on a directory that the other session brought.
-const REMOVED: &str = "it was removed from the directory of masters";
+/// Why a master is left on a master list that the other session brought.
+const REMOVED: &str = "it was removed from the master list";
 
 /// What the second session is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,7 +175,7 @@ impl Loop {
         }
     }
 
-    /// The directory changed: what the second session is for may have changed with it.
+    /// The master list changed: what the second session is for may have changed with it.
     pub(super) fn review_standby(&mut self, now: Duration) {
         if let Standby::Open { connection, .. } = &self.standby
             && self.core.rules.trust.place(&connection.certificate) == Place::Absent
@@ -189,7 +189,7 @@ impl Loop {
         }
     }
 
-    /// The second session brought a directory: a primary master that was removed may keep quiet about it.
+    /// The second session brought a master list: a primary master that was removed may keep quiet about it.
     fn review_primary(&mut self, now: Duration) {
         if let Phase::Attached(connection) = &self.phase
             && self.core.rules.trust.place(&connection.certificate) == Place::Absent
@@ -276,7 +276,7 @@ impl Loop {
             }
         }
         if master == primary || connection.admit_by.is_some() {
-            tracing::warn!(%master, address = %wanted.address, "another master answers there than the directory says");
+            tracing::warn!(%master, address = %wanted.address, "another master answers there than the master list says");
             return self.refuse_standby(wanted.master, REVIEW_EVERY, now);
         }
         let role = match purpose {
@@ -314,7 +314,7 @@ impl Loop {
             Purpose::Takeover { reason, .. } => Some(*reason),
             Purpose::Standby { .. } => None,
         };
-        let is_directory = matches!(&event, Event::Session(message) if matches!(**message, ToMinion::Directory(_)));
+        let is_master_list = matches!(&event, Event::Session(message) if matches!(**message, ToMinion::MasterList(_)));
         let fate = match event {
             Event::Session(message) => match *message {
                 ToMinion::Promote { peer, slot_ms } => return self.handle_promote(peer, slot_ms, now),
@@ -325,7 +325,7 @@ impl Loop {
                     if is_accepted { Fate::Stay } else { Fate::Leave("the key is not accepted there".into()) }
                 }
                 message @ (ToMinion::Pong { .. }
-                | ToMinion::Directory(_)
+                | ToMinion::MasterList(_)
                 | ToMinion::Newest(_)
                 | ToMinion::Labels(_)
                 | ToMinion::OtherAgent { .. }
@@ -364,7 +364,7 @@ impl Loop {
             Fate::Bye(reason, retry_after) => self.leave_standby(&reason, retry_after, now),
             Fate::Move(wish) => self.handle_wish_of_standby(wish, now),
         }
-        if is_directory {
+        if is_master_list {
             self.review_primary(now);
         }
     }

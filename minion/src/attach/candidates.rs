@@ -1,7 +1,7 @@
 //! The masters that may be attached to: whom to dial next, and where the standby session waits.
 //!
 //! Masters and addresses are kept apart. The minion prefers a *master* for its zone, round trip and rendezvous score, and then
-//! looks for an *address* that leads to it ([`super::route`]). Where the minion reaches the directory's addresses, each master
+//! looks for an *address* that leads to it ([`super::route`]). Where the minion reaches the master list's addresses, each master
 //! has exactly one, and the distinction changes nothing.
 
 use super::choice::{Apart, Home, Merit, Place, apart, score};
@@ -166,9 +166,9 @@ impl Candidates {
         }
     }
 
-    /// Takes over the directory's masters, of which the active ones are candidates. The configured addresses stay: they are what
+    /// Takes over the master list's masters, of which the active ones are candidates. The configured addresses stay: they are what
     /// is left when the whole cluster moves.
-    pub fn handle_directory<'a>(&mut self, records: impl Iterator<Item = &'a MasterRecord>) {
+    pub fn handle_master_list<'a>(&mut self, records: impl Iterator<Item = &'a MasterRecord>) {
         let records: Vec<&MasterRecord> = records.collect();
         let members: BTreeSet<MasterId> = records.iter().map(|record| record.id).collect();
         for mark in self.marks.values_mut() {
@@ -221,7 +221,7 @@ impl Candidates {
         }
     }
 
-    /// Takes over the routes that an earlier run saved. Call it after [`Candidates::handle_directory`].
+    /// Takes over the routes that an earlier run saved. Call it after [`Candidates::handle_master_list`].
     pub fn restore_routes(&mut self, routes: Routes) {
         for (address, answered) in &routes.answered {
             if let Some(mark) = self.marks.get_mut(address) {
@@ -231,7 +231,7 @@ impl Candidates {
         self.saved_routes = routes;
     }
 
-    /// Returns the routes if they have to be saved. They are empty, and never saved, while only the directory's addresses are used.
+    /// Returns the routes if they have to be saved. They are empty, and never saved, while only the master list's addresses are used.
     pub fn take_changed_routes(&mut self) -> Option<Routes> {
         if self.masters.is_empty() || !std::mem::take(&mut self.routes_touched) {
             return None;
@@ -255,12 +255,12 @@ impl Candidates {
     }
 
     /// Returns whether this minion seems to be outside the masters' network: masters have answered, but never at an address of
-    /// the directory.
+    /// the master list.
     fn is_outside(&self) -> bool {
         self.working_routes().next().is_some() && self.working_routes().all(|route| route.listed.is_empty())
     }
 
-    /// Returns whether only the directory names this address, and a dial will probably time out.
+    /// Returns whether only the master list names this address, and a dial will probably time out.
     fn is_doubtful(&self, mark: &Mark) -> bool {
         !mark.configured && self.is_outside()
     }

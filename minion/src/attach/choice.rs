@@ -26,7 +26,7 @@ pub struct Home {
     pub zone: String,
 }
 
-/// Where a master stands, as the directory says.
+/// Where a master stands, as the master list says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// Which master.

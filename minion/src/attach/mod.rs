@@ -1,7 +1,7 @@
 //! Which master to attach to, and when one counts as gone. Pure: time and random numbers come in.
 //!
 //! ```text
-//!   candidates   configured addresses + active masters of the directory: whom to dial, and where the standby session waits
+//!   candidates   configured addresses + active masters of the master list: whom to dial, and where the standby session waits
 //!   route        which masters an address leads to: their own, a forwarded one, or a load balancer's
 //!   choice       what makes one master better than another: how near it is, how fast, and this minion's own order
 //!   vitals       one attached master's signs of life: pongs on the session, keepalives on the fan-out, quorum

@@ -1,6 +1,6 @@
 //! Which masters an address leads to.
 //!
-//! The directory names each master's own address, which a minion behind NAT or a proxy cannot reach. So the minion also remembers
+//! The master list names each master's own address, which a minion behind NAT or a proxy cannot reach. So the minion also remembers
 //! which master proved itself at each address that it dialled. An address at which several masters have answered is a load balancer.
 
 use saltern_wire::MasterId;
@@ -22,7 +22,7 @@ impl Encoded for Routes {
 /// What is known about where one address leads.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Route {
-    /// The masters for which the directory names this address.
+    /// The masters for which the master list names this address.
     pub(super) listed: BTreeSet<MasterId>,
     /// The masters that have proved themselves at this address.
     pub(super) answered: BTreeSet<MasterId>,
@@ -33,7 +33,7 @@ pub(super) struct Route {
 pub(super) enum Prospect {
     /// That master has answered there, and no other.
     Proven,
-    /// The directory names it, and nothing suggests that the directory's addresses are unreachable.
+    /// The master list names it, and nothing suggests that the master list's addresses are unreachable.
     Listed,
     /// It is configured and has not been tried.
     Untried,

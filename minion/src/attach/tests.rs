@@ -35,7 +35,7 @@ fn keepalive(next_ms: u64, quorum: bool) -> Keepalive {
         sequence: 1,
         newest_job: None,
         time: LogicalTime::ZERO,
-        directory: (0, 0),
+        master_list: (0, 0),
         quorum,
         reconnect_window_ms: 0,
         next_ms,
@@ -70,7 +70,7 @@ fn at_home(minion: &str) -> Candidates {
     let masters = [("eu", "a"), ("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b")];
     let records: Vec<MasterRecord> =
         (1..).zip(masters).map(|(id, (region, zone))| record(id, &format!("m{id}"), region, zone)).collect();
-    candidates.handle_directory(records.iter());
+    candidates.handle_master_list(records.iter());
     candidates
 }
 
@@ -129,7 +129,7 @@ fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
 #[test]
 fn where_labels_say_nothing_the_shortest_round_trip_does() {
     let mut candidates = Candidates::new(MinionId::new("web-1").expect("an id"), Home::default(), &[]);
-    candidates.handle_directory([record(1, "m1", "", ""), record(2, "m2", "", ""), record(3, "m3", "", "")].iter());
+    candidates.handle_master_list([record(1, "m1", "", ""), record(2, "m2", "", ""), record(3, "m3", "", "")].iter());
     let measure = |candidates: &mut Candidates, master, ms| {
         (0..8).for_each(|_| candidates.handle_round_trip(MasterId(master), Duration::from_millis(ms), seconds(0)));
     };
@@ -154,7 +154,7 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
     let masters = [record(1, "m1", "", ""), record(2, "m2", "", "")];
     let fleet = (0..).map(|number| {
         let mut candidates = candidates(&format!("web-{number}"));
-        candidates.handle_directory(masters.iter());
+        candidates.handle_master_list(masters.iter());
         candidates
     });
     let mut candidates = fleet.into_iter().find(|own| standby(own, 1, 0) == Some((2, true))).expect("every second one");
@@ -275,13 +275,13 @@ fn a_master_that_asked_for_it_is_left_alone() {
 }
 
 #[test]
-fn the_directory_adds_and_removes_but_the_configured_stay() {
+fn the_master_list_adds_and_removes_but_the_configured_stay() {
     let mut candidates = candidates("web-1");
     let new = Address::new("d", 4506);
-    candidates.handle_directory([record(4, "d", "", "")].iter());
+    candidates.handle_master_list([record(4, "d", "", "")].iter());
     assert_eq!(candidates.len(), 4);
     assert_eq!(candidates.choose(seconds(1)).expect("four").address, new, "listed ones come first");
-    candidates.handle_directory([].iter());
+    candidates.handle_master_list([].iter());
     assert_eq!(candidates.len(), 3);
 }
 

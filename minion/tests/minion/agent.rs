@@ -228,13 +228,13 @@ async fn a_master_of_another_ca_is_never_told_anything() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_that_was_removed_from_the_directory_is_left_and_not_obeyed() {
+async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed() {
     let mut cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let folder = tempfile::tempdir().expect("a folder");
     let minion = cluster.minion(cluster.config(folder.path(), &[1]));
     ready(&minion).await;
-    cluster.publish_directory(1, 2, &[2]);
+    cluster.publish_master_list(1, 2, &[2]);
     let moved = minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master == MasterId(2)));
     tokio::time::timeout(Duration::from_secs(10), moved).await.expect("in time").expect("running");
     ready(&minion).await;

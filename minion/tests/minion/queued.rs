@@ -1,4 +1,4 @@
-//! A minion that starts is offered the jobs that waited for it before its master has proved that the directory is the newest.
+//! A minion that starts is offered the jobs that waited for it before its master has proved that the master list is the newest.
 
 use crate::common::{Cluster, ORDINAL};
 use saltern_wire::crypto::Signed;

@@ -23,8 +23,8 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
     let folder = tempfile::tempdir().expect("a folder");
     let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
     ready(&minion).await;
-    cluster.publish_directory(2, 5, &[1, 2]);
-    // Time goes on once every task is idle: the minion knows the directory before the first offer.
+    cluster.publish_master_list(2, 5, &[1, 2]);
+    // Time goes on once every task is idle: the minion knows the master list before the first offer.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let stranger = Identity::from_seed([99; 32]);
     let mut make = |change: &dyn Fn(&mut Job)| {
@@ -55,14 +55,14 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         master.offer(&good, &masters[0].identity);
     }
     cluster.outcome(good.jid).await;
-    cluster.publish_directory(2, 1, &[1, 2]);
+    cluster.publish_master_list(2, 1, &[1, 2]);
     let expect = [
         ("job_signature", 6),
         ("job_of_other_cluster", 3),
         ("job_of_unknown_master", 3),
         ("job_of_old_generation", 3),
         ("job_expired", 3),
-        ("directory_older", 1),
+        ("master_list_older", 1),
     ];
     // The two masters use separate links: the answer through one says nothing of what the other one still carries.
     let mut counts = Value::Null;

@@ -255,7 +255,7 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
     ready(&minion).await;
     for (version, (gone, new)) in (2..).zip([(1, 3), (2, 4)]) {
         masters.push(cluster.master(new).await);
-        cluster.publish_directory(1, version, &[gone + 1, 3, new]);
+        cluster.publish_master_list(1, version, &[gone + 1, 3, new]);
         tokio::time::sleep(Duration::from_secs(40)).await;
         of(&masters, MasterId(gone)).kill();
         let there = |status: &Status| status.attached.as_ref().is_some_and(|now| now.master != MasterId(gone));
@@ -283,8 +283,8 @@ async fn a_removed_master_that_keeps_quiet_is_left_as_soon_as_the_other_session_
         let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
         let before = ready(&minion).await;
         let stays = if primary_is_removed { standby_of(&before) } else { primary_of(&before) };
-        of(&masters, stays).tell(cluster.next_directory(&[stays.0]));
-        of(&masters, stays).tell_standbys(cluster.next_directory(&[stays.0]));
+        of(&masters, stays).tell(cluster.next_master_list(&[stays.0]));
+        of(&masters, stays).tell_standbys(cluster.next_master_list(&[stays.0]));
         // The clock is paused: it moves once the minion has nothing left to do.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let after = minion.status();

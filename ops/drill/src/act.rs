@@ -271,7 +271,7 @@ impl Act {
             self.owe(Undo::Undrain { master: master.clone() }).await?;
             let mut client = self.watcher.clients.any();
             let (change, master) = (MemberChange::Drain, master.clone());
-            let request = MemberRequest { change, master, directory: None, dry_run: false };
+            let request = MemberRequest { change, master, master_list: None, dry_run: false };
             within(ANSWER_WITHIN * 3, client.post::<_, MemberAnswer>("/v1/cluster/members", &request)).await?;
         }
         tokio::time::sleep(lasts).await;

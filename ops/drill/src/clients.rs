@@ -29,7 +29,7 @@ pub struct Discovery {
 }
 
 impl Clients {
-    /// Asks every one of `servers` who it is, and looks for the other masters where the directory says they are, over https
+    /// Asks every one of `servers` who it is, and looks for the other masters where the master list says they are, over https
     /// with `token`. An error means that no server answers.
     pub async fn discover(
         servers: Vec<Server>,

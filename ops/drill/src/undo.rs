@@ -86,7 +86,7 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
             let request = MemberRequest {
                 change: MemberChange::Undrain,
                 master: master.clone(),
-                directory: None,
+                master_list: None,
                 dry_run: false,
             };
             within(ANSWER_WITHIN, client.post::<_, MemberAnswer>("/v1/cluster/members", &request)).await.map(drop)

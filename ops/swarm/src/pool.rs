@@ -29,7 +29,7 @@ const LOG_TIMES_MAX: u64 = 4;
 const LOG_BYTES_SPARED: u64 = 16 * 1024 * 1024;
 
 /// Contents from this length on are kept once if the file that was written before has the same: all minions keep the same
-/// directory of masters.
+/// master list.
 const SHARED_BYTES_MIN: usize = 512;
 
 const MAGIC: [u8; 2] = *b"SP";

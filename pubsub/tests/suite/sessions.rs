@@ -175,7 +175,7 @@ fn keepalive(sequence: u64) -> Broadcast {
         sequence,
         newest_job: None,
         time: LogicalTime::ZERO,
-        directory: (1, 1),
+        master_list: (1, 1),
         quorum: true,
         reconnect_window_ms: 1000,
         next_ms: 5000,

@@ -1,11 +1,11 @@
-//! The proof that a directory of masters is the newest one, which a minion needs before it obeys any master in it.
+//! The proof that a master list is the newest one, which a minion needs before it obeys any master in it.
 //!
 //! ```text
 //!   minion ── a nonce ─▶ master ─ those of many minions, as one hash ─▶ a majority of the masters signs it with the CA's key,
-//!          ◀─ proof ───┘                                               with the version of the directory that is in place
+//!          ◀─ proof ───┘                                               with the version of the master list that is in place
 //! ```
 //!
-//! A master that was removed has its certificate and an old directory that names it. What it cannot have is the signature of a
+//! A master that was removed has its certificate and an old master list that names it. What it cannot have is the signature of a
 //! majority over a number that a minion has drawn just now. Nonces are the leaves of a hash tree (Merkle), so that one signature
 //! answers a whole fleet that starts at once, and each minion gets a few hashes.
 
@@ -29,8 +29,9 @@ pub const NONCES_MAX: usize = 16 * 1024;
 pub struct Newest {
     /// Which cluster.
     pub cluster: ClusterId,
-    /// Generation and version of the directory that was in place when it was signed.
-    pub directory: (u64, u64),
+    /// Generation and version of the master list that was in place when it was signed.
+    #[serde(rename = "directory")]
+    pub master_list: (u64, u64),
     /// The root of the tree of nonces.
     #[serde(with = "serde_bytes")]
     pub nonces: [u8; HASH_BYTES],
@@ -67,10 +68,10 @@ pub struct FreshnessProof {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FreshnessError {
     /// The CA's key did not sign it.
-    #[error("the proof that the directory is the newest: {0}")]
+    #[error("the proof that the master list is the newest: {0}")]
     Signature(#[from] SignatureError),
     /// It answers others.
-    #[error("the proof that the directory is the newest answers another minion, or an earlier question")]
+    #[error("the proof that the master list is the newest answers another minion, or an earlier question")]
     Nonce,
 }
 
@@ -144,7 +145,7 @@ mod tests {
             let tree = NonceTree::new(&nonces);
             let newest = Newest {
                 cluster: ClusterId::from_bytes([7; 16]),
-                directory: (2, 9),
+                master_list: (2, 9),
                 nonces: tree.root(),
                 age_seconds_max: 600,
             };
@@ -168,7 +169,7 @@ mod tests {
         let tree = NonceTree::new(&[[1; 32], [2; 32], [3; 32], [4; 32]]);
         let newest = Newest {
             cluster: ClusterId::from_bytes([7; 16]),
-            directory: (1, 1),
+            master_list: (1, 1),
             nonces: tree.root(),
             age_seconds_max: 600,
         };

@@ -20,7 +20,7 @@
 //!   batch                                 how a job goes to so many minions at a time
 //!   cast                                  integer conversions that saturate
 //!   codec                                 {version, kind, body}: how all of them become bytes
-//!   freshness                             that a directory of masters is the newest one
+//!   freshness                             that a master list is the newest one
 //!   crypto/{identity, handshake, seal}    who said it, and who may read it
 //!   crypto/threshold                      one key that several masters hold in shares
 //!   archive                               a whole truth in one file: backups

@@ -10,7 +10,7 @@ pub const NOISE_MESSAGE_BYTES_MAX: usize = 65_535;
 pub const NOISE_BODY_BYTES_MAX: usize = NOISE_MESSAGE_BYTES_MAX - 16;
 
 /// Largest session message after its chunks are joined, in bytes: one part of a return plus its envelope, or the facts of
-/// one minion, with room for a directory of masters.
+/// one minion, with room for a master list.
 pub const SESSION_MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 
 /// Largest part of a return, in bytes. Parts keep a log entry below [`LOG_ENTRY_BYTES_MAX`], so that one large return
@@ -90,7 +90,7 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// Time that a peer has to finish its ZMTP greeting and the session handshake, in milliseconds.
 pub const HANDSHAKE_TIMEOUT_MS: u64 = 5_000;
 
-/// Most masters in a directory. Voters are 3 or 5; the rest are learners in further sites.
+/// Most masters in a master list. Voters are 3 or 5; the rest are learners in further sites.
 pub const MASTERS_MAX: usize = 32;
 
 /// Most pending (unaccepted) keys that the cluster remembers: a stranger must not fill the disks.

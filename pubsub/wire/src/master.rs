@@ -1,4 +1,4 @@
-//! The masters of a cluster: their certificates, and the signed directory that minions obey.
+//! The masters of a cluster: their certificates, and the signed master list that minions obey.
 
 use crate::codec::Encoded;
 use crate::crypto::identity::Statement;
@@ -83,7 +83,7 @@ impl Role {
     }
 }
 
-/// One master in the directory.
+/// One master in the master list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterRecord {
     /// Its number, never reused.
@@ -111,7 +111,7 @@ pub struct MasterRecord {
 
 /// All masters; signed by the cluster CA. Minions keep the newest they have seen and obey only masters in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Directory {
+pub struct MasterList {
     /// Which cluster.
     pub cluster: ClusterId,
     /// Rises on restore and recovery, and fences every master of an older one.
@@ -120,7 +120,7 @@ pub struct Directory {
     pub version: u64,
     /// The masters, by id.
     pub masters: Vec<MasterRecord>,
-    /// Clusters that this one was restored from, the latest one first. Minions of one of them follow this directory if its
+    /// Clusters that this one was restored from, the latest one first. Minions of one of them follow this master list if its
     /// generation is higher than theirs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub succeeds: Vec<ClusterId>,
@@ -142,15 +142,15 @@ pub struct Retired {
 /// other worries.
 pub const RETIRED_MAX: usize = 16;
 
-impl Encoded for Directory {
+impl Encoded for MasterList {
     const KIND: u8 = 21;
 }
 
-impl Statement for Directory {
+impl Statement for MasterList {
     const CONTEXT: &'static str = "saltern directory";
 }
 
-impl Directory {
+impl MasterList {
     /// The master with this number.
     pub fn master(&self, id: MasterId) -> Option<&MasterRecord> {
         self.masters.iter().find(|master| master.id == id)
@@ -173,7 +173,7 @@ impl Directory {
         Some(gone)
     }
 
-    /// Whether this directory replaces `other` on a minion that holds it: it is a newer one of the same cluster, or that of a cluster
+    /// Whether this master list replaces `other` on a minion that holds it: it is a newer one of the same cluster, or that of a cluster
     /// restored from it. A minion leaves a cluster only for a successor of a higher generation, so it can never be led back.
     pub fn replaces(&self, other: &Self) -> bool {
         if self.cluster == other.cluster {
@@ -191,10 +191,10 @@ pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// A master's name, or its number if the directory does not have it.
-pub fn master_name(directory: Option<&Directory>, id: MasterId) -> String {
-    directory
-        .and_then(|directory| directory.master(id))
+/// A master's name, or its number if the master list does not have it.
+pub fn master_name(master_list: Option<&MasterList>, id: MasterId) -> String {
+    master_list
+        .and_then(|master_list| master_list.master(id))
         .map_or_else(|| format!("master {id}"), |record| record.name.clone())
 }
 
@@ -204,9 +204,9 @@ mod tests {
     use super::*;
     use crate::crypto::Identity;
 
-    fn directory(cluster: u8, generation: u64, version: u64, succeeds: &[u8]) -> Directory {
+    fn master_list(cluster: u8, generation: u64, version: u64, succeeds: &[u8]) -> MasterList {
         let id = |byte: &u8| ClusterId::from_bytes([*byte; 16]);
-        Directory {
+        MasterList {
             cluster: id(&cluster),
             generation,
             version,
@@ -218,17 +218,17 @@ mod tests {
 
     #[test]
     fn a_minion_follows_a_successor_and_is_never_led_back() {
-        let old = directory(1, 3, 9, &[]);
+        let old = master_list(1, 3, 9, &[]);
         for (new, follows) in [
-            (directory(1, 3, 10, &[]), true),
-            (directory(1, 4, 1, &[]), true),
-            (directory(1, 3, 9, &[]), false),
-            (directory(1, 2, 99, &[]), false),
-            (directory(2, 4, 1, &[1]), true),
-            (directory(3, 5, 1, &[2, 1]), true),
-            (directory(2, 3, 99, &[1]), false),
-            (directory(2, 4, 1, &[]), false),
-            (directory(2, 4, 1, &[3]), false),
+            (master_list(1, 3, 10, &[]), true),
+            (master_list(1, 4, 1, &[]), true),
+            (master_list(1, 3, 9, &[]), false),
+            (master_list(1, 2, 99, &[]), false),
+            (master_list(2, 4, 1, &[1]), true),
+            (master_list(3, 5, 1, &[2, 1]), true),
+            (master_list(2, 3, 99, &[1]), false),
+            (master_list(2, 4, 1, &[]), false),
+            (master_list(2, 4, 1, &[3]), false),
         ] {
             assert_eq!(new.replaces(&old), follows, "{new:?}");
             assert!(!follows || !old.replaces(&new), "led back from {new:?}");
@@ -236,13 +236,13 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_without_a_past_reads_and_writes_as_it_always_did() {
-        let bytes = crate::encode(&directory(1, 3, 9, &[]));
+    fn a_master_list_without_a_past_reads_and_writes_as_it_always_did() {
+        let bytes = crate::encode(&master_list(1, 3, 9, &[]));
         assert!(!bytes.windows(8).any(|window| window == b"succeeds"));
         assert!(!bytes.windows(7).any(|window| window == b"retired"));
-        assert_eq!(crate::decode::<Directory>(&bytes), Ok(directory(1, 3, 9, &[])));
-        let bytes = crate::encode(&directory(2, 4, 1, &[1]));
-        assert_eq!(crate::decode::<Directory>(&bytes), Ok(directory(2, 4, 1, &[1])));
+        assert_eq!(crate::decode::<MasterList>(&bytes), Ok(master_list(1, 3, 9, &[])));
+        let bytes = crate::encode(&master_list(2, 4, 1, &[1]));
+        assert_eq!(crate::decode::<MasterList>(&bytes), Ok(master_list(2, 4, 1, &[1])));
     }
 
     fn record(id: u64) -> MasterRecord {
@@ -268,17 +268,17 @@ mod tests {
     #[test]
     fn a_master_that_left_is_known_for_the_jobs_that_it_took_and_for_nothing_else() {
         let masters = vec![record(1), record(2)];
-        let mut directory = Directory { masters, ..directory(1, 1, 1, &[]) };
+        let mut master_list = MasterList { masters, ..master_list(1, 1, 1, &[]) };
         let key = record(2).public_key;
-        assert_eq!(directory.retire(MasterId(2)).map(|gone| gone.name), Some("m2".into()));
-        assert_eq!((directory.master(MasterId(2)), directory.signer(MasterId(2))), (None, Some(&key)));
-        assert_eq!((directory.retire(MasterId(2)), directory.signer(MasterId(3))), (None, None));
+        assert_eq!(master_list.retire(MasterId(2)).map(|gone| gone.name), Some("m2".into()));
+        assert_eq!((master_list.master(MasterId(2)), master_list.signer(MasterId(2))), (None, Some(&key)));
+        assert_eq!((master_list.retire(MasterId(2)), master_list.signer(MasterId(3))), (None, None));
         for id in 3..40 {
-            directory.masters.push(record(id));
-            directory.retire(MasterId(id));
+            master_list.masters.push(record(id));
+            master_list.retire(MasterId(id));
         }
         assert_eq!(
-            (directory.retired.len(), directory.signer(MasterId(2))),
+            (master_list.retired.len(), master_list.signer(MasterId(2))),
             (RETIRED_MAX, None),
             "bounded, the oldest goes"
         );

@@ -22,7 +22,7 @@ use crate::freshness::{FreshnessProof, Nonce};
 use crate::id::{JobId, MasterId, Ordinal, Revision};
 use crate::io::{Address, Capability};
 use crate::job::{Recorded, ReturnPart};
-use crate::master::Directory;
+use crate::master::MasterList;
 use crate::mine::{MineEntry, MineReport};
 use crate::target::Target;
 use serde::{Deserialize, Serialize};
@@ -61,7 +61,7 @@ pub enum ToMaster {
     Report(AgentReport),
     /// Asks that its pending key be accepted. Said once; a new [`ToMinion::KeyStatus`] is the answer, if there is one.
     Enrol(Vec<crate::enrolment::Proof>),
-    /// Which directory is the newest? Answered by [`ToMinion::Newest`] once a majority of the masters has signed it.
+    /// Which master list is the newest? Answered by [`ToMinion::Newest`] once a majority of the masters has signed it.
     AskNewest {
         /// Drawn by the minion, for this question.
         #[serde(with = "serde_bytes")]
@@ -80,8 +80,9 @@ pub struct Attach {
     pub version: String,
     /// Drawn when the minion's data folder was made: a reinstalled minion has another one.
     pub incarnation: u64,
-    /// The (generation, version) of the newest directory it holds, if any.
-    pub directory: Option<(u64, u64)>,
+    /// The (generation, version) of the newest master list it holds, if any.
+    #[serde(rename = "directory")]
+    pub master_list: Option<(u64, u64)>,
     /// BLAKE3 of the encoded grains that it last reported, to save sending them again.
     #[serde(with = "serde_bytes")]
     pub facts_digest: [u8; 32],
@@ -245,9 +246,10 @@ pub enum CallError {
 pub enum ToMinion {
     /// What the truth thinks of the minion's key. Sent first and whenever it changes.
     KeyStatus(KeyStatus),
-    /// The newest directory, when the minion's is older.
-    Directory(Signed<Directory>),
-    /// Which directory is the newest, as a majority of the masters says. The directory itself is sent before it.
+    /// The newest master list, when the minion's is older.
+    #[serde(rename = "Directory")]
+    MasterList(Signed<MasterList>),
+    /// Which master list is the newest, as a majority of the masters says. The master list itself is sent before it.
     Newest(FreshnessProof),
     /// Its labels, for `grains.*`. Said when it is seated and when they change, unless it never had any.
     Labels(crate::pillar::Labels),

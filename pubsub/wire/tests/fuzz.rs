@@ -10,7 +10,7 @@ use saltern_wire::testing::fuzz::{Limits, Verdict};
 use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, Recorded, ReturnPart};
 use saltern_wire::level::LEVEL;
-use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
 use saltern_wire::session::{
     Answer, Attach, Call, Grant, KeyStatus, MoveReason, CallError, SessionRole, ToMaster, ToMinion,
@@ -70,7 +70,7 @@ fn keepalive() -> Keepalive {
         sequence: 3,
         newest_job: Some(jid()),
         time: LogicalTime::from_unix_micros(9),
-        directory: (1, 2),
+        master_list: (1, 2),
         quorum: true,
         reconnect_window_ms: 1_000,
         next_ms: 5_000,
@@ -96,7 +96,7 @@ fn certificate() -> Certificate {
     }
 }
 
-fn directory() -> Directory {
+fn master_list() -> MasterList {
     let at = |port| Address::new("10.0.0.1", port);
     let endpoints = Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) };
     let record = MasterRecord {
@@ -111,7 +111,7 @@ fn directory() -> Directory {
         public_key: master().public_key(),
         role: saltern_wire::master::Role::Voter,
     };
-    Directory {
+    MasterList {
         cluster: ClusterId::from_bytes([5; 16]),
         generation: 1,
         version: 2,
@@ -169,19 +169,19 @@ fn fuzz_certificate() {
 }
 
 #[test]
-fn fuzz_directory() {
-    keep!("directory", "one", frozen("directory", &directory()));
-    fuzz!("directory", decodes::<Directory>);
+fn fuzz_master_list() {
+    keep!("directory", "one", frozen("directory", &master_list()));
+    fuzz!("directory", decodes::<MasterList>);
 }
 
 #[test]
 fn fuzz_to_master() {
     let attach = |credit| {
-        let (version, directory, role) = ("0.1.0".into(), Some((1, 2)), SessionRole::default());
+        let (version, master_list, role) = ("0.1.0".into(), Some((1, 2)), SessionRole::default());
         Attach {
             version,
             incarnation: 5,
-            directory,
+            master_list,
             facts_digest: [9; 32],
             credit,
             role,
@@ -225,7 +225,7 @@ fn fuzz_to_minion() {
     let reply = |result| ToMinion::Reply { sequence: 1, revision: Revision(9), result };
     for (name, message) in [
         ("standing", ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: Ordinal(4) })),
-        ("directory", ToMinion::Directory(Signed::new(&directory(), &master()))),
+        ("directory", ToMinion::MasterList(Signed::new(&master_list(), &master()))),
         ("grant", ToMinion::Grant(grant)),
         ("rekey", ToMinion::Rekey(key(2))),
         ("offer", ToMinion::Offer(offer())),

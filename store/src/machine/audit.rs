@@ -18,7 +18,7 @@ use saltern_wire::access::{Actor, Role};
 use saltern_wire::audit::{AuditEntry, DONE, words};
 use saltern_wire::crypto::{Fingerprint, Signed};
 use saltern_wire::job::Job;
-use saltern_wire::master::{self, Directory, MasterRecord};
+use saltern_wire::master::{self, MasterList, MasterRecord};
 use std::time::Duration;
 
 /// Entries that one tick forgets at most: a fraction of a millisecond.
@@ -56,7 +56,7 @@ fn is_routine(command: &Command) -> bool {
         | Command::Access(AccessCommand::SignOut { .. })
         | Command::Audit(_) => true,
         // The first entry, and the second halves of `Plan` and `Share`.
-        Command::Master(MasterCommand::Bootstrap { .. } | MasterCommand::Directory { .. })
+        Command::Master(MasterCommand::Bootstrap { .. } | MasterCommand::MasterList { .. })
         | Command::Secret(SecretCommand::Shared { .. }) => true,
         Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
         Command::Files(_) => false,
@@ -144,10 +144,10 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             ("cluster.join-token", format!("{uses} uses, {} s", ttl_ms / 1000))
         }
         Command::Master(MasterCommand::Join { name, .. }) => ("cluster.join", name.clone()),
-        Command::Master(MasterCommand::Plan { directory }) => ("cluster.members", members_of(directory)),
-        Command::Master(MasterCommand::Directory { directory }) => (
+        Command::Master(MasterCommand::Plan { master_list }) => ("cluster.members", members_of(master_list)),
+        Command::Master(MasterCommand::MasterList { master_list }) => (
             "cluster.directory",
-            directory.peek().map_or_else(|_| "a directory that cannot be read".into(), |next| members_of(&next)),
+            master_list.peek().map_or_else(|_| "a master list that cannot be read".into(), |next| members_of(&next)),
         ),
         Command::Master(MasterCommand::Rejoin { name, .. }) => ("cluster.rejoin", name.clone()),
         Command::Master(MasterCommand::ForceNewCluster { cluster, .. }) => ("cluster.refound", cluster.to_string()),
@@ -218,11 +218,11 @@ fn job_of(job: &Signed<Job>) -> String {
     }
 }
 
-fn members_of(directory: &Directory) -> String {
+fn members_of(master_list: &MasterList) -> String {
     let name = |record: &MasterRecord| match record.role {
         master::Role::Voter => record.name.clone(),
         master::Role::Learner => format!("{} (learner)", record.name),
     };
-    let names: Vec<String> = directory.masters.iter().map(name).collect();
-    format!("directory {}.{}: {}", directory.generation, directory.version, names.join(", "))
+    let names: Vec<String> = master_list.masters.iter().map(name).collect();
+    format!("master list {}.{}: {}", master_list.generation, master_list.version, names.join(", "))
 }

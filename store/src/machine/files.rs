@@ -199,7 +199,7 @@ fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Resul
         )));
     }
 
-    // Watched directories and remotes have no token: an admin has configured them.
+    // Watched master lists and remotes have no token: an admin has configured them.
     let Some(Actor { name, .. }) = actor else { return Ok(()) };
     let owned = present().filter(|row| row.creator.as_ref() == Some(name)).count();
     if owned >= free {

@@ -12,28 +12,28 @@ use crate::table::master::{self, MasterRow};
 use crate::table::meta::{self, CaRow};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::{ClusterId, JobId, MasterId, Ordinal};
 
 /// Master ids that are passed over: the former masters may have given out some that this copy of the truth does not know.
 /// More than a cluster ever has, times a lifetime of replacements; a multiple of the slots of jids.
 const IDS_SKIPPED: u64 = 1000;
 
-pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, directory: &Signed<Directory>) -> Result<(), Stop> {
+pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, master_list: &Signed<MasterList>) -> Result<(), Stop> {
     let held = masters::held(tx)?;
-    let next = masters::read(directory, &ca.public_key, cluster)?;
+    let next = masters::read(master_list, &ca.public_key, cluster)?;
     if next.generation <= held.generation {
         return Err(CommandError::Conflict(format!(
-            "the directory has generation {}, it must be above {}",
+            "the master list has generation {}, it must be above {}",
             next.generation, held.generation
         ))
         .into());
     }
     if cluster != ca.cluster && !next.succeeds.contains(&ca.cluster) {
-        return Err(CommandError::Invalid(format!("the directory does not say that it succeeds {}", ca.cluster)).into());
+        return Err(CommandError::Invalid(format!("the master list does not say that it succeeds {}", ca.cluster)).into());
     }
     let [first_master] = next.masters.as_slice() else {
-        return Err(CommandError::Invalid(format!("the directory has {} masters, not one", next.masters.len())).into());
+        return Err(CommandError::Invalid(format!("the master list has {} masters, not one", next.masters.len())).into());
     };
     cancel_jobs(tx)?;
     drop_tokens(tx)?;
@@ -60,7 +60,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, directory: &
     let row = CaRow { cluster, ..ca };
     meta::put_ca(&mut tx.over, &row);
     tx.index.ca = Some(row);
-    masters::put_directory(tx, directory);
+    masters::put_master_list(tx, master_list);
     Ok(())
 }
 

@@ -1,6 +1,6 @@
-//! The cluster's beginning, join tokens, joining masters, the directory.
+//! The cluster's beginning, join tokens, joining masters, the master list.
 //!
-//! A name belongs to the key that holds it: as long as its master is in the directory, and for [`NAME_HELD`] after a join
+//! A name belongs to the key that holds it: as long as its master is in the master list, and for [`NAME_HELD`] after a join
 //! that has not got there yet, so that a joiner that died on the way does not block its name for ever. Master ids are never
 //! given twice. A joiner that asks again gets the same id until it serves; from then on, nothing that a join says changes
 //! anything about it.
@@ -13,12 +13,12 @@ use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Due};
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::limits::{MASTERS_MAX, NAME_BYTES_MAX};
-use saltern_wire::master::{Directory, MasterState};
+use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::{ClusterId, MasterId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a join that has not reached the directory keeps its name.
+/// How long a join that has not reached the master list keeps its name.
 const NAME_HELD: Duration = Duration::from_secs(600);
 /// Most tokens at a time: each may be good for several masters.
 const TOKENS_MAX: usize = 256;
@@ -29,14 +29,14 @@ const FIRST_MASTER: MasterId = MasterId(1);
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, Stop> {
     match command {
-        MasterCommand::Bootstrap { cluster, ca, secret_check, ca_certificate_pem, directory, settings, level } => {
+        MasterCommand::Bootstrap { cluster, ca, secret_check, ca_certificate_pem, master_list, settings, level } => {
             let row = CaRow {
                 cluster: *cluster,
                 public_key: *ca,
                 secret_check: secret_check.clone(),
                 certificate_pem: ca_certificate_pem.clone(),
             };
-            bootstrap(tx, row, directory)?;
+            bootstrap(tx, row, master_list)?;
             super::level::raise(tx, *level)?;
             if **settings != tx.index.settings {
                 meta::put_settings(&mut tx.over, settings);
@@ -47,29 +47,29 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
         }
         MasterCommand::Token { secret_hash, ttl_ms, uses } => token(tx, secret_hash, *ttl_ms, *uses),
         MasterCommand::Join { secret_hash, name, public_key } => join(tx, secret_hash, name, *public_key),
-        MasterCommand::Plan { directory } => plan(tx, directory),
-        MasterCommand::Directory { directory } => replace_directory(tx, directory),
+        MasterCommand::Plan { master_list } => plan(tx, master_list),
+        MasterCommand::MasterList { master_list } => replace_master_list(tx, master_list),
         MasterCommand::Rejoin { gone, name, public_key } => rejoin(tx, *gone, name, *public_key),
-        MasterCommand::ForceNewCluster { cluster, ca_certificate_pem, secret_check, ca, level, directory } => {
+        MasterCommand::ForceNewCluster { cluster, ca_certificate_pem, secret_check, ca, level, master_list } => {
             let Some(mut row) = tx.index.ca.clone() else { return Err(not_bootstrapped().into()) };
             row.certificate_pem.clone_from(ca_certificate_pem);
             row.secret_check.clone_from(secret_check);
             row.public_key = ca.unwrap_or(row.public_key);
-            super::force_new_cluster::apply(tx, *cluster, row, directory)?;
+            super::force_new_cluster::apply(tx, *cluster, row, master_list)?;
             super::level::raise(tx, *level)?;
             Ok(Reply::Done)
         }
     }
 }
 
-fn bootstrap(tx: &mut Tx<'_>, row: CaRow, directory: &Signed<Directory>) -> Result<(), Stop> {
+fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> Result<(), Stop> {
     if let Some(held) = &tx.index.ca {
         return Err(CommandError::Conflict(format!("this cluster was bootstrapped already, its id is {}", held.cluster)).into());
     }
-    let listed = read(directory, &row.public_key, row.cluster)?;
+    let listed = read(master_list, &row.public_key, row.cluster)?;
     let [first_master] = listed.masters.as_slice() else {
         return Err(
-            CommandError::Invalid(format!("the first directory has {} masters, not one", listed.masters.len())).into()
+            CommandError::Invalid(format!("the first master list has {} masters, not one", listed.masters.len())).into()
         );
     };
     if first_master.id != FIRST_MASTER {
@@ -87,37 +87,37 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, directory: &Signed<Directory>) -> Resu
     meta::put_ca(&mut tx.over, &row);
     tx.index.ca = Some(row);
     put_next_master(tx, FIRST_MASTER.0 + 1);
-    put_directory(tx, directory);
+    put_master_list(tx, master_list);
     Ok(())
 }
 
-/// The directory, if `ca` signed it for `cluster` and it makes sense.
-pub(super) fn read(directory: &Signed<Directory>, ca: &PublicKey, cluster: ClusterId) -> Result<Directory, CommandError> {
+/// The master list, if `ca` signed it for `cluster` and it makes sense.
+pub(super) fn read(master_list: &Signed<MasterList>, ca: &PublicKey, cluster: ClusterId) -> Result<MasterList, CommandError> {
     let listed =
-        directory.verify(ca).map_err(|error| CommandError::Invalid(format!("the directory: {error}")))?.into_inner();
+        master_list.verify(ca).map_err(|error| CommandError::Invalid(format!("the master list: {error}")))?.into_inner();
     check(&listed, cluster)?;
     Ok(listed)
 }
 
-/// Whether a directory of `cluster` makes sense by itself.
-fn check(listed: &Directory, cluster: ClusterId) -> Result<(), CommandError> {
+/// Whether a master list of `cluster` makes sense by itself.
+fn check(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
     if listed.cluster != cluster {
         return Err(CommandError::Invalid(format!(
-            "the directory belongs to the cluster {}, this is {cluster}",
+            "the master list belongs to the cluster {}, this is {cluster}",
             listed.cluster
         )));
     }
     let max = MASTERS_MAX;
     if listed.masters.is_empty() || listed.masters.len() > max {
         return Err(CommandError::Limit(format!(
-            "the directory has {} masters, it must have 1 to {max}",
+            "the master list has {} masters, it must have 1 to {max}",
             listed.masters.len()
         )));
     }
     let ids: BTreeSet<_> = listed.masters.iter().map(|master| master.id).collect();
     let names: BTreeSet<_> = listed.masters.iter().map(|master| master.name.as_str()).collect();
     if ids.len() < listed.masters.len() || names.len() < listed.masters.len() {
-        return Err(CommandError::Invalid("the directory has two masters of one id or one name".into()));
+        return Err(CommandError::Invalid("the master list has two masters of one id or one name".into()));
     }
     Ok(())
 }
@@ -165,7 +165,7 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
     let listed = listed(tx)?;
     let mut stale = Vec::new();
     for (id, row) in masters.iter().filter(|(_, row)| row.name == name || row.public_key == public_key) {
-        // An attempt of its own under another token is given up, as long as it has not reached the directory.
+        // An attempt of its own under another token is given up, as long as it has not reached the master list.
         if listed.contains(id) || (!same(row) && tx.time.since(row.joined) < NAME_HELD) {
             return Err(CommandError::Conflict(format!(
                 "the name {name:?} or the key belongs to the master {id}; if that one never came, remove it"
@@ -184,7 +184,7 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
 
 /// Answers a joiner that was given the id `master` and asks again, because the answer was lost.
 fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
-    if is_serving(tx.index.directory.as_ref(), master) {
+    if is_serving(tx.index.master_list.as_ref(), master) {
         return Err(CommandError::Conflict(format!(
             "the master {master} has joined and serves: what it was given stands in its data folder only; if that is lost, \
              remove it with `saltern cluster remove` and join with an empty folder"
@@ -194,14 +194,14 @@ fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
     Ok(Reply::Joined { master })
 }
 
-/// Whether `directory` lists `master` as one that has caught up.
-fn is_serving(directory: Option<&Signed<Directory>>, master: MasterId) -> bool {
-    let directory = directory.and_then(|signed| signed.peek().ok());
-    directory.is_some_and(|held| held.master(master).is_some_and(|record| record.state != MasterState::Joining))
+/// Whether `master_list` lists `master` as one that has caught up.
+fn is_serving(master_list: Option<&Signed<MasterList>>, master: MasterId) -> bool {
+    let master_list = master_list.and_then(|signed| signed.peek().ok());
+    master_list.is_some_and(|held| held.master(master).is_some_and(|record| record.state != MasterState::Joining))
 }
 
 /// A master that lost its data asks under its old id, which it proved. It keeps its name, gets a fresh id, and takes the old
-/// one's place by the next directory. An earlier attempt that has not got there yet (its key was lost) is forgotten.
+/// one's place by the next master list. An earlier attempt that has not got there yet (its key was lost) is forgotten.
 fn rejoin(tx: &mut Tx<'_>, gone: MasterId, name: &str, public_key: PublicKey) -> Result<Reply, Stop> {
     check_name(name)?;
     let masters = master::all(&tx.over)?;
@@ -211,7 +211,7 @@ fn rejoin(tx: &mut Tx<'_>, gone: MasterId, name: &str, public_key: PublicKey) ->
     }
     let listed = listed(tx)?;
     if !listed.contains(&gone) {
-        let cause = format!("the master {gone} is not in the directory (any more): join again with a token");
+        let cause = format!("the master {gone} is not in the master list (any more): join again with a token");
         return Err(CommandError::NotFound(cause).into());
     }
     let mut stale = Vec::new();
@@ -265,7 +265,7 @@ pub(super) fn forget_token(tx: &mut Tx<'_>, expires: saltern_wire::LogicalTime, 
     timeline::delete(&mut tx.over, Due::Token, expires, secret_hash);
 }
 
-fn plan(tx: &mut Tx<'_>, next: &Directory) -> Result<Reply, Stop> {
+fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
     let cluster = tx.index.ca.as_ref().ok_or_else(not_bootstrapped)?.cluster;
     check(next, cluster)?;
     let (held, rows) = (held(tx)?, master::all(&tx.over)?);
@@ -273,7 +273,7 @@ fn plan(tx: &mut Tx<'_>, next: &Directory) -> Result<Reply, Stop> {
     require_same_identities(next, &held, &rows)?;
     match meta::plan(&tx.over)? {
         Some(planned) if planned.version > held.version && planned != *next => {
-            let cause = format!("another directory of version {} waits to be signed; build it anew", planned.version);
+            let cause = format!("another master list of version {} waits to be signed; build it anew", planned.version);
             Err(CommandError::Conflict(cause).into())
         }
         Some(_) | None => {
@@ -284,10 +284,10 @@ fn plan(tx: &mut Tx<'_>, next: &Directory) -> Result<Reply, Stop> {
 }
 
 /// Whether `next` may take the place of `held`, given the masters that have an id.
-fn require_follows(next: &Directory, held: &Directory, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
+fn require_follows(next: &MasterList, held: &MasterList, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
     if (next.generation, next.version) != (held.generation, held.version + 1) {
         return Err(CommandError::Conflict(format!(
-            "the directory has generation {} and version {}, expected {} and {}; build it anew",
+            "the master list has generation {} and version {}, expected {} and {}; build it anew",
             next.generation,
             next.version,
             held.generation,
@@ -305,8 +305,8 @@ fn require_follows(next: &Directory, held: &Directory, rows: &[(MasterId, Master
     Ok(())
 }
 
-/// Refuses a directory by which one master would pass for another: the majority certifies the keys and hosts that stand in it.
-fn require_same_identities(next: &Directory, held: &Directory, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
+/// Refuses a master list by which one master would pass for another: the majority certifies the keys and hosts that stand in it.
+fn require_same_identities(next: &MasterList, held: &MasterList, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
     for record in &next.masters {
         let (id, before) = (record.id, held.master(record.id));
         if !rows
@@ -330,15 +330,15 @@ fn require_same_identities(next: &Directory, held: &Directory, rows: &[(MasterId
     let made_up = next.retired.iter().any(|retired| held.signer(retired.id) != Some(&retired.public_key));
     if made_up || next.succeeds != held.succeeds {
         let cause =
-            format!("the directory {} names former masters or clusters that were none; build it anew", next.version);
+            format!("the master list {} names former masters or clusters that were none; build it anew", next.version);
         return Err(CommandError::Invalid(cause));
     }
     Ok(())
 }
 
-fn replace_directory(tx: &mut Tx<'_>, directory: &Signed<Directory>) -> Result<Reply, Stop> {
+fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Result<Reply, Stop> {
     let ca = tx.index.ca.clone().ok_or_else(not_bootstrapped)?;
-    let next = read(directory, &ca.public_key, ca.cluster)?;
+    let next = read(master_list, &ca.public_key, ca.cluster)?;
     let (held, rows) = (held(tx)?, master::all(&tx.over)?);
     require_follows(&next, &held, &rows)?;
     let follows =
@@ -359,19 +359,19 @@ fn replace_directory(tx: &mut Tx<'_>, directory: &Signed<Directory>) -> Result<R
             }
         }
     }
-    put_directory(tx, directory);
+    put_master_list(tx, master_list);
     Ok(Reply::Done)
 }
 
-/// The directory that is in place.
-pub(super) fn held(tx: &Tx<'_>) -> Result<Directory, StoreError> {
-    let corrupt = |cause: String| StoreError::corrupt("the directory", cause);
-    let signed = tx.index.directory.as_ref().ok_or_else(|| corrupt("there is none in a bootstrapped cluster".into()))?;
+/// The master list that is in place.
+pub(super) fn held(tx: &Tx<'_>) -> Result<MasterList, StoreError> {
+    let corrupt = |cause: String| StoreError::corrupt("the master list", cause);
+    let signed = tx.index.master_list.as_ref().ok_or_else(|| corrupt("there is none in a bootstrapped cluster".into()))?;
     signed.peek().map_err(|error| corrupt(error.to_string()))
 }
 
 fn listed(tx: &Tx<'_>) -> Result<BTreeSet<MasterId>, StoreError> {
-    if tx.index.directory.is_none() {
+    if tx.index.master_list.is_none() {
         return Ok(BTreeSet::new());
     }
     Ok(held(tx)?.masters.iter().map(|master| master.id).collect())
@@ -382,9 +382,9 @@ pub(super) fn put_next_master(tx: &mut Tx<'_>, next: u64) {
     meta::put_number(&mut tx.over, meta::NEXT_MASTER, next);
 }
 
-pub(super) fn put_directory(tx: &mut Tx<'_>, directory: &Signed<Directory>) {
-    meta::put_directory(&mut tx.over, directory);
+pub(super) fn put_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) {
+    meta::put_master_list(&mut tx.over, master_list);
     meta::put_plan(&mut tx.over, None);
-    tx.index.directory = Some(directory.clone());
-    tx.effects.push(Effect::Directory { directory: directory.clone() });
+    tx.index.master_list = Some(master_list.clone());
+    tx.effects.push(Effect::MasterList { master_list: master_list.clone() });
 }

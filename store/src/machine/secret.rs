@@ -53,7 +53,7 @@ fn draw(tx: &mut Tx<'_>, held: meta::SecretsRow, drawn: &DrawnSecret) -> Result<
     }
     if !drawn.is_signed_for(&super::master::held(tx)?) {
         let cause =
-            format!("the state secret {epoch} is not signed by a master of the current directory: draw it again");
+            format!("the state secret {epoch} is not signed by a master of the current master list: draw it again");
         return Err(CommandError::Conflict(cause).into());
     }
 
@@ -108,17 +108,17 @@ fn share(tx: &mut Tx<'_>, sharing: Sharing, commitments: &[DealerCommitment]) ->
         let cause = format!("the CA's key is held by others now: {} of them deal it out", held.holders.threshold);
         return Err(CommandError::Conflict(cause).into());
     }
-    let directory = super::master::held(tx)?;
-    let listed = holding.len() == holders.len() && holding.iter().all(|holder| directory.master(**holder).is_some());
+    let master_list = super::master::held(tx)?;
+    let listed = holding.len() == holders.len() && holding.iter().all(|holder| master_list.master(**holder).is_some());
     if !listed || holders.is_empty() {
-        return Err(CommandError::Invalid("the CA's key is held by masters of the directory only, each once".into()).into());
+        return Err(CommandError::Invalid("the CA's key is held by masters of the master list only, each once".into()).into());
     }
-    // Holders leave by a directory, which a majority signs and the audit log shows, and not on the leader's word alone.
-    let stays = |holder: MasterId| directory.master(holder).is_some_and(|record| record.role == Role::Voter);
+    // Holders leave by a master list, which a majority signs and the audit log shows, and not on the leader's word alone.
+    let stays = |holder: MasterId| master_list.master(holder).is_some_and(|record| record.role == Role::Voter);
     let staying = held.holders.shares.iter().filter(|(holder, _)| stays(*holder)).count();
     if usize::from(*threshold) <= staying / 2 {
         let cause = format!(
-            "{threshold} masters would sign with the CA's key while the directory lists {staying} of its holders as voters: \
+            "{threshold} masters would sign with the CA's key while the master list lists {staying} of its holders as voters: \
              remove or demote masters first"
         );
         return Err(CommandError::Conflict(cause).into());

@@ -9,7 +9,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::{LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
 
-/// A master with an id: in the directory, or on its way into it.
+/// A master with an id: in the master list, or on its way into it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MasterRow {
     pub(crate) name: String,
@@ -48,7 +48,7 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(MasterId, MasterRow)>, StoreE
     rows.iter().map(parse).collect()
 }
 
-/// Whether a master with this id is known: in the directory, or on its way into it.
+/// Whether a master with this id is known: in the master list, or on its way into it.
 pub(crate) fn is_known(read: &impl Read, master: MasterId) -> Result<bool, StoreError> {
     Ok(read.get(Table::Masters, &super::key(&[&master.0.to_be_bytes()]))?.is_some())
 }

@@ -8,7 +8,7 @@ use saltern_wire::audit::AuditHead;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, JobId};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub(crate) const ORPHANS_BYTES: &str = "orphans_bytes";
 pub(crate) const NEWEST_JOB: &str = "newest_job";
 const SETTINGS: &str = "settings";
 const CA: &str = "ca";
-const DIRECTORY: &str = "directory";
+const MASTER_LIST: &str = "directory";
 const SECRETS: &str = "secrets";
 const AUDIT: &str = "audit";
 const CA_CUSTODY: &str = "ca_custody";
@@ -68,9 +68,9 @@ impl Encoded for SettingsRow {
 }
 
 #[derive(Serialize, Deserialize)]
-struct DirectoryRow(Signed<Directory>);
+struct MasterListRow(Signed<MasterList>);
 
-impl Encoded for DirectoryRow {
+impl Encoded for MasterListRow {
     const KIND: u8 = 76;
 }
 
@@ -88,9 +88,9 @@ impl Encoded for SecretsRow {
     const KIND: u8 = 79;
 }
 
-/// The directory that waits to be signed, if one does.
+/// The master list that waits to be signed, if one does.
 #[derive(Serialize, Deserialize)]
-struct PlanRow(Option<Directory>);
+struct PlanRow(Option<MasterList>);
 
 impl Encoded for PlanRow {
     const KIND: u8 = 85;
@@ -111,7 +111,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         NEWEST_JOB => parse_jid(row).map(drop),
         SETTINGS => super::decode::<SettingsRow>(Table::Meta, row).map(drop),
         CA => super::decode::<CaRow>(Table::Meta, row).map(drop),
-        DIRECTORY => super::decode::<DirectoryRow>(Table::Meta, row).map(drop),
+        MASTER_LIST => super::decode::<MasterListRow>(Table::Meta, row).map(drop),
         SECRETS => super::decode::<SecretsRow>(Table::Meta, row).map(drop),
         AUDIT => super::decode::<AuditHead>(Table::Meta, row).map(drop),
         CA_CUSTODY => super::decode::<Custody>(Table::Meta, row).map(drop),
@@ -172,13 +172,13 @@ pub(crate) fn put_ca(over: &mut Overlay, row: &CaRow) {
     over.put(Table::Meta, key(CA), saltern_wire::encode(row));
 }
 
-pub(crate) fn directory(read: &impl Read) -> Result<Option<Signed<Directory>>, StoreError> {
-    let row: Option<DirectoryRow> = super::get(read, Table::Meta, &key(DIRECTORY))?;
+pub(crate) fn master_list(read: &impl Read) -> Result<Option<Signed<MasterList>>, StoreError> {
+    let row: Option<MasterListRow> = super::get(read, Table::Meta, &key(MASTER_LIST))?;
     Ok(row.map(|row| row.0))
 }
 
-pub(crate) fn put_directory(over: &mut Overlay, directory: &Signed<Directory>) {
-    over.put(Table::Meta, key(DIRECTORY), saltern_wire::encode(&DirectoryRow(directory.clone())));
+pub(crate) fn put_master_list(over: &mut Overlay, master_list: &Signed<MasterList>) {
+    over.put(Table::Meta, key(MASTER_LIST), saltern_wire::encode(&MasterListRow(master_list.clone())));
 }
 
 /// The state secret's number; 0 and nothing wanted in a cluster that never changed it.
@@ -199,14 +199,14 @@ pub(crate) fn put_ca_custody(over: &mut Overlay, row: &Custody) {
     over.put(Table::Meta, key(CA_CUSTODY), saltern_wire::encode(row));
 }
 
-/// The directory that waits to be signed.
-pub(crate) fn plan(read: &impl Read) -> Result<Option<Directory>, StoreError> {
+/// The master list that waits to be signed.
+pub(crate) fn plan(read: &impl Read) -> Result<Option<MasterList>, StoreError> {
     let row: Option<PlanRow> = super::get(read, Table::Meta, &key(PLAN))?;
     Ok(row.and_then(|row| row.0))
 }
 
-pub(crate) fn put_plan(over: &mut Overlay, directory: Option<&Directory>) {
-    over.put(Table::Meta, key(PLAN), saltern_wire::encode(&PlanRow(directory.cloned())));
+pub(crate) fn put_plan(over: &mut Overlay, master_list: Option<&MasterList>) {
+    over.put(Table::Meta, key(PLAN), saltern_wire::encode(&PlanRow(master_list.cloned())));
 }
 
 /// Where the audit log begins and ends; `None` before its first entry.

@@ -6,7 +6,7 @@
 //!
 //! Kinds of records, append only: 60 proposal · 61 key · 62 facts · 63 job · 64 job end · 65 return · 66 assembly ·
 //! 67 orphan · 68 mine · 69 master · 70 token · 71 request · 72 CA · 73 settings · 74 snapshot manifest · 75 minion ·
-//! 76 directory · 77 durable mark · 79 state secrets · 78 API token · 83 audit entry ·
+//! 76 master list · 77 durable mark · 79 state secrets · 78 API token · 83 audit entry ·
 //! 84 head of the audit log · 100 environment · 115 enrolment · 111 secret · 112 labels · 113 last change of secrets.
 
 pub(crate) mod access;

@@ -8,7 +8,7 @@ use crate::table::request::Answer;
 use crate::table::{job, master, meta, request};
 use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
-use saltern_wire::master::{Directory, MasterState};
+use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, LogicalTime, MasterId, Ordinal, RequestId, Revision};
 
@@ -23,7 +23,7 @@ pub struct CertificateAuthority {
     pub certificate_pem: String,
 }
 
-/// A master with an id, in the directory or on its way into it.
+/// A master with an id, in the master list or on its way into it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMaster {
     /// Its id.
@@ -38,7 +38,7 @@ pub struct JoinedMaster {
     pub replaces: Option<MasterId>,
     /// BLAKE3 of the join token that it came with, if it came with one.
     pub token: Option<[u8; 32]>,
-    /// Its state in the directory; `None` while it is not in there. Until it serves it may ask again for what it was given.
+    /// Its state in the master list; `None` while it is not in there. Until it serves it may ask again for what it was given.
     pub state: Option<MasterState>,
 }
 
@@ -108,21 +108,21 @@ impl Tables {
         self.reading(|live| meta::ca_custody(&live.kv))
     }
 
-    /// The directory that was decided on and waits to be signed, if one does.
-    pub fn planned_directory(&self) -> Result<Option<Directory>, StoreError> {
+    /// The master list that was decided on and waits to be signed, if one does.
+    pub fn planned_master_list(&self) -> Result<Option<MasterList>, StoreError> {
         self.reading(|live| meta::plan(&live.kv))
     }
 
-    /// The directory in place, signed by the CA.
-    pub fn directory(&self) -> Option<Signed<Directory>> {
-        self.live().index.directory.clone()
+    /// The master list in place, signed by the CA.
+    pub fn master_list(&self) -> Option<Signed<MasterList>> {
+        self.live().index.master_list.clone()
     }
 
     /// Masters that were given an id and are still known, by id.
     pub fn masters(&self) -> Result<Vec<JoinedMaster>, StoreError> {
         self.reading(|live| {
             let rows = master::all(&live.kv)?;
-            let directory = live.index.directory.as_ref().and_then(|signed| signed.peek().ok());
+            let master_list = live.index.master_list.as_ref().and_then(|signed| signed.peek().ok());
             let joined = |(master, row): (MasterId, master::MasterRow)| JoinedMaster {
                 master,
                 name: row.name,
@@ -130,7 +130,7 @@ impl Tables {
                 joined: row.joined,
                 replaces: row.replaces,
                 token: row.token,
-                state: directory.as_ref().and_then(|listed| Some(listed.master(master)?.state)),
+                state: master_list.as_ref().and_then(|listed| Some(listed.master(master)?.state)),
             };
             Ok(rows.into_iter().map(joined).collect())
         })

@@ -2,13 +2,13 @@
 //! nothing else.
 
 use crate::world::{
-    Bench, World, ca, cluster, digest, directory, facts, bootstrap, mine, outcome, parts, public_key, record, submit, take,
+    Bench, World, ca, cluster, digest, master_list, facts, bootstrap, mine, outcome, parts, public_key, record, submit, take,
 };
 use saltern_store::archive::{Export, Import, scratch};
 use saltern_store::command::{Command, MasterCommand, CommandError, Reply};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::{ClusterId, JobId, Ordinal, RequestId};
 use serde_json::json;
 use std::ops::ControlFlow;
@@ -88,16 +88,16 @@ fn a_scratch_copy_changes_nothing_of_the_original() {
 }
 
 fn successor(generation: u64, cluster: u8, succeeds: &[ClusterId], masters: &[(u64, &str)]) -> Command {
-    let listed = directory(generation, 1, masters).verify(&ca().public_key()).unwrap().into_inner();
+    let listed = master_list(generation, 1, masters).verify(&ca().public_key()).unwrap().into_inner();
     let cluster = ClusterId::from_bytes([cluster; 16]);
-    let directory = Signed::new(&Directory { cluster, succeeds: succeeds.to_vec(), ..listed }, &ca());
+    let master_list = Signed::new(&MasterList { cluster, succeeds: succeeds.to_vec(), ..listed }, &ca());
     Command::Master(MasterCommand::ForceNewCluster {
         cluster,
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],
         ca: None,
         level: saltern_wire::level::LEVEL,
-        directory,
+        master_list,
     })
 }
 

@@ -4,7 +4,7 @@
 //! `UPDATE_FIXTURES=1 cargo nextest run --workspace --test store` writes the ones that are missing.
 
 use crate::world::{
-    BEGIN, Bench, World, accept, affirm, cluster, current, delete, deliver, digest, directory, facts, bootstrap_at, here,
+    BEGIN, Bench, World, accept, affirm, cluster, current, delete, deliver, digest, master_list, facts, bootstrap_at, here,
     id, job, mine, outcome, parts, public_key, record, reject, set, sign, submit, take,
 };
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand, Proposal};
@@ -43,7 +43,7 @@ fn families() -> Vec<(&'static str, Command)> {
         ),
         (
             "master_directory",
-            Command::Master(MasterCommand::Directory { directory: directory(1, 2, &[(1, "alpha"), (2, "beta")]) }),
+            Command::Master(MasterCommand::MasterList { master_list: master_list(1, 2, &[(1, "alpha"), (2, "beta")]) }),
         ),
         (
             "master_rejoin",
@@ -61,7 +61,7 @@ fn families() -> Vec<(&'static str, Command)> {
                 secret_check: vec![4, 5, 6],
                 ca: None,
                 level: LEVEL,
-                directory: directory(2, 1, &[(1, "alpha")]),
+                master_list: master_list(2, 1, &[(1, "alpha")]),
             }),
         ),
         ("settings_set", set("keep_jobs_seconds", json!(3600))),
@@ -128,7 +128,7 @@ fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
     let state = bench.state();
     assert_eq!(state.position(), world.state.position());
     assert_eq!(state.counts(), world.state.counts());
-    assert_eq!(state.directory(), world.state.directory());
+    assert_eq!(state.master_list(), world.state.master_list());
     for jid in world.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid) {
         assert_eq!(state.job(&jid).unwrap(), world.state.job(&jid).unwrap());
         assert_eq!(state.returns(&jid).unwrap(), world.state.returns(&jid).unwrap());

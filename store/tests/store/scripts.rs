@@ -5,7 +5,7 @@
 //! `lead SECONDS` does so with the ticks of a leader; jobs and tokens have names.
 
 use crate::world::{
-    Bench, World, ca, digest, directory, facts, fingerprint, bootstrap, here, id, identity, job, mine, outcome, parts,
+    Bench, World, ca, digest, master_list, facts, fingerprint, bootstrap, here, id, identity, job, mine, outcome, parts,
     public_key, set, sign,
 };
 use goldenscript::{ArgumentConsumer, Context};
@@ -104,11 +104,11 @@ impl Stage {
             Effect::JobDone { jid } => format!("job {} is done", self.job_name(*jid)),
             Effect::Facts { minion } => format!("facts of {minion}"),
             Effect::Mine { minion, functions } => format!("mine of {minion}: {}", functions.join(", ")),
-            Effect::Directory { directory } => {
-                let listed = directory.peek().unwrap();
+            Effect::MasterList { master_list } => {
+                let listed = master_list.peek().unwrap();
                 let names: Vec<_> =
                     listed.masters.iter().map(|master| format!("{}={}", master.id, master.name)).collect();
-                format!("directory {}.{}: {}", listed.generation, listed.version, names.join(" "))
+                format!("master list {}.{}: {}", listed.generation, listed.version, names.join(" "))
             }
             Effect::Settings { settings } => {
                 let default = serde_json::to_value(saltern_wire::settings::Settings::default()).unwrap();
@@ -214,7 +214,7 @@ impl Stage {
             }
             "draw" => {
                 let epoch = next(args)?.parse()?;
-                let listed = self.worlds[0].state.directory().ok_or("there is no cluster")?.peek()?;
+                let listed = self.worlds[0].state.master_list().ok_or("there is no cluster")?.peek()?;
                 let drawer = &listed.masters[0];
                 let drawn = DrawnSecret::new(epoch, vec![7], &listed, drawer.id, &identity(&drawer.name, 0));
                 Command::Secret(SecretCommand::Draw(drawn))
@@ -242,20 +242,20 @@ impl Stage {
                     masters.push((id.parse()?, name.into()));
                 }
                 let masters: Vec<(u64, &str)> = masters.iter().map(|(id, name)| (*id, name.as_str())).collect();
-                let mut directory = directory(generation, version, &masters);
+                let mut master_list = master_list(generation, version, &masters);
                 if let Some(joining) = joining {
-                    let mut listed = directory.peek()?;
+                    let mut listed = master_list.peek()?;
                     for master in listed.masters.iter_mut().filter(|master| master.id.0 == joining) {
                         master.state = MasterState::Joining;
                     }
-                    directory = Signed::new(&listed, &ca());
+                    master_list = Signed::new(&listed, &ca());
                 }
                 if forged {
                     let stranger = saltern_wire::crypto::Identity::from_seed([66; 32]);
                     assert_ne!(stranger.public_key(), ca().public_key());
-                    directory = Signed::new(&directory.peek()?, &stranger);
+                    master_list = Signed::new(&master_list.peek()?, &stranger);
                 }
-                Command::Master(MasterCommand::Directory { directory })
+                Command::Master(MasterCommand::MasterList { master_list })
             }
             "set" => {
                 let (name, value) = (next(args)?, next(args)?);

@@ -1,7 +1,7 @@
 //! The state secret's number: who asks for a new one, when it is in force, and what ends with the old one; and what a removed
 //! master may still do.
 
-use crate::world::{Bench, World, directory, bootstrap_at, identity, job, public_key, sign};
+use crate::world::{Bench, World, master_list, bootstrap_at, identity, job, public_key, sign};
 use saltern_store::command::{Applied, Command, JobCommand, MasterCommand, CommandError, Reply, SecretCommand};
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_store::secret::DrawnSecret;
@@ -10,7 +10,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders, Share, Sharing};
 use saltern_wire::io::Address;
 use saltern_wire::level::LEVEL;
-use saltern_wire::master::{Directory, MasterState, Retired};
+use saltern_wire::master::{MasterList, MasterState, Retired};
 use saltern_wire::pillar::Readers;
 use saltern_wire::{LogicalTime, MasterId};
 
@@ -20,8 +20,8 @@ fn rotate(epoch: u64) -> Command {
 
 /// Commits to the secret `epoch` in the name of the master `drawer`, with the key of the master `signer`.
 fn draw_as(world: &World, epoch: u64, drawer: u64, signer: &str) -> Command {
-    let directory = world.state.directory().unwrap().peek().unwrap();
-    let drawn = DrawnSecret::new(epoch, vec![7; 60], &directory, MasterId(drawer), &identity(signer, 0));
+    let master_list = world.state.master_list().unwrap().peek().unwrap();
+    let drawn = DrawnSecret::new(epoch, vec![7; 60], &master_list, MasterId(drawer), &identity(signer, 0));
     Command::Secret(SecretCommand::Draw(drawn))
 }
 
@@ -43,13 +43,13 @@ fn whole_key() -> Share {
     Share::whole(&[5; 32].into())
 }
 
-/// Puts a directory in place that [`whole_key`] has signed.
+/// Puts a master list in place that [`whole_key`] has signed.
 fn put_signed_by_key(world: &mut World, version: u64, masters: &[(u64, &str)]) {
-    world.run(Command::Master(MasterCommand::Directory { directory: signed_by_key(version, masters) })).unwrap();
+    world.run(Command::Master(MasterCommand::MasterList { master_list: signed_by_key(version, masters) })).unwrap();
 }
 
-fn signed_by_key(version: u64, masters: &[(u64, &str)]) -> Signed<Directory> {
-    let listed = directory(1, version, masters).peek().unwrap();
+fn signed_by_key(version: u64, masters: &[(u64, &str)]) -> Signed<MasterList> {
+    let listed = master_list(1, version, masters).peek().unwrap();
     Signed::with(&listed, whole_key().sign_alone(&Signed::message(&listed)))
 }
 
@@ -57,9 +57,9 @@ fn signed_by_key(version: u64, masters: &[(u64, &str)]) -> Signed<Directory> {
 fn pair_with_key() -> World {
     let mut world = World::new(&Bench::memory());
     let mut found = bootstrap_at(LEVEL);
-    if let Command::Master(MasterCommand::Bootstrap { ca, directory, .. }) = &mut found {
+    if let Command::Master(MasterCommand::Bootstrap { ca, master_list, .. }) = &mut found {
         *ca = whole_key().public_key();
-        *directory = signed_by_key(1, &[(1, "alpha")]);
+        *master_list = signed_by_key(1, &[(1, "alpha")]);
     }
     world.run(found).unwrap();
 
@@ -93,7 +93,7 @@ fn shared(shares: &[Share]) -> Command {
 }
 
 fn put(world: &mut World, version: u64, masters: &[(u64, &str)]) -> Applied {
-    world.run(Command::Master(MasterCommand::Directory { directory: directory(1, version, masters) }))
+    world.run(Command::Master(MasterCommand::MasterList { master_list: master_list(1, version, masters) }))
 }
 
 /// Masters alpha and beta, and a join token with a use left.
@@ -141,7 +141,7 @@ fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
         put(&mut world, 3, &[(1, "alpha")]).unwrap();
 
         assert_refused(world.run(rotate(1)), "is not the one that the log has committed to");
-        assert_refused(world.run(drawn_before), "is not signed by a master of the current directory");
+        assert_refused(world.run(drawn_before), "is not signed by a master of the current master list");
         assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 2 });
     }
 }
@@ -155,7 +155,7 @@ fn a_removed_master_that_still_leads_cannot_choose_the_next_secret() {
     assert_refused(world.run(rotate(1)), "is not the one that the log has committed to");
     for claimed_drawer in [1, 2] {
         let forged = draw_as(&world, 1, claimed_drawer, "beta");
-        assert_refused(world.run(forged), "is not signed by a master of the current directory");
+        assert_refused(world.run(forged), "is not signed by a master of the current master list");
     }
 
     draw(&mut world, 1).unwrap();
@@ -195,7 +195,7 @@ fn a_removed_master_opens_no_job() {
 }
 
 #[test]
-fn one_master_is_dealt_the_whole_key_only_after_the_directory_has_let_the_others_go() {
+fn one_master_is_dealt_the_whole_key_only_after_the_master_list_has_let_the_others_go() {
     let mut world = pair_with_key();
     let first = sharing(2, &[1], &[1, 2]);
     let shares = [1, 2].map(|holder| whole_key().part_for(MasterId(1), MasterId(holder), &first));
@@ -239,13 +239,13 @@ fn one_report_of_wrong_dealing_is_kept_for_each_holder() {
 }
 
 #[test]
-fn no_directory_is_planned_by_which_one_master_passes_for_another() {
+fn no_master_list_is_planned_by_which_one_master_passes_for_another() {
     let mut world = pair(&Bench::memory());
-    let honest = directory(1, 3, &[(1, "alpha"), (2, "beta")]).peek().unwrap();
-    let mut check = |forge: fn(&mut Directory), words: &str| {
-        let mut directory = honest.clone();
-        forge(&mut directory);
-        let refused = world.run(Command::Master(MasterCommand::Plan { directory })).unwrap_err().to_string();
+    let honest = master_list(1, 3, &[(1, "alpha"), (2, "beta")]).peek().unwrap();
+    let mut check = |forge: fn(&mut MasterList), words: &str| {
+        let mut master_list = honest.clone();
+        forge(&mut master_list);
+        let refused = world.run(Command::Master(MasterCommand::Plan { master_list })).unwrap_err().to_string();
         assert!(refused.contains(words), "{refused}");
     };
     check(|next| next.masters[0].public_key = public_key("beta", 1), "joined with another key or name");
@@ -258,7 +258,7 @@ fn no_directory_is_planned_by_which_one_master_passes_for_another() {
         |next| next.retired.push(Retired { id: MasterId(9), public_key: public_key("x", 0) }),
         "names former masters",
     );
-    assert_eq!(world.run(Command::Master(MasterCommand::Plan { directory: honest })), Ok(Reply::Done));
+    assert_eq!(world.run(Command::Master(MasterCommand::Plan { master_list: honest })), Ok(Reply::Done));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::io::Address;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::level::LEVEL;
-use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value};
 use std::path::{Path, PathBuf};
@@ -239,11 +239,11 @@ pub fn ca() -> Identity {
     Identity::from_seed([1; 32])
 }
 
-/// A directory of masters `(id, name)`, signed by the CA.
-pub fn directory(generation: u64, version: u64, masters: &[(u64, &str)]) -> Signed<Directory> {
+/// A master list `(id, name)`, signed by the CA.
+pub fn master_list(generation: u64, version: u64, masters: &[(u64, &str)]) -> Signed<MasterList> {
     let masters = masters.iter().map(|(id, name)| master(*id, name, generation)).collect();
     Signed::new(
-        &Directory { cluster: cluster(), generation, version, masters, succeeds: vec![], retired: vec![] },
+        &MasterList { cluster: cluster(), generation, version, masters, succeeds: vec![], retired: vec![] },
         &ca(),
     )
 }
@@ -278,7 +278,7 @@ pub fn bootstrap_at(level: u32) -> Command {
         ca: ca().public_key(),
         secret_check: vec![1, 2, 3],
         ca_certificate_pem: "-----BEGIN CERTIFICATE-----".into(),
-        directory: directory(1, 1, &[(1, "alpha")]),
+        master_list: master_list(1, 1, &[(1, "alpha")]),
         settings: Box::default(),
         level,
     })

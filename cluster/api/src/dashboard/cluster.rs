@@ -343,7 +343,7 @@ fn forecast_row(region: &str, forecast: &Forecast) -> Markup {
 
 /// Renders the details that operators need less often, such as ids, timing and the latest backup.
 fn details_section(status: &ClusterStatus) -> Markup {
-    let (generation, version) = status.directory;
+    let (generation, version) = status.master_list;
     let latest_backup =
         status.backup.as_ref().map(|backup| match (&backup.newest, backup.age_seconds) {
             (Some(name), Some(age)) => {
@@ -359,7 +359,7 @@ fn details_section(status: &ClusterStatus) -> Markup {
             (fact("Cluster", code(status.cluster)))
             (fact("CA fingerprint", html! { code class="print" { (status.ca_fingerprint) } }))
             (fact("Feature level", status.level.to_string()))
-            (fact("Directory", html! { "generation " (generation) ", version " (version) }))
+            (fact("Master list", html! { "generation " (generation) ", version " (version) }))
             @if let Some(timing) = &status.timing {
                 (fact("Timing", timing.timing.to_string()))
                 @if !timing.preferred_region.is_empty() {

@@ -45,7 +45,7 @@ pub async fn show(
 ) -> Result<Response, HttpError> {
     let answer = api.read(|_, tables| Ok(tables.environments())).await?;
     let (freshness, environments) = Freshness::split(answer);
-    let masters = api.directory().map(|list| list.masters.clone()).unwrap_or_default();
+    let masters = api.master_list().map(|list| list.masters.clone()).unwrap_or_default();
     let replicas = Replicas { masters, survey: api.files.survey().await };
 
     let (title, content) = match &parameters.environment {

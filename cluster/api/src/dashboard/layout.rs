@@ -97,7 +97,7 @@ pub struct OtherMaster {
 
 /// Returns all masters except this one.
 pub fn other_masters(api: &Api) -> Vec<OtherMaster> {
-    let Some(master_list) = api.directory() else { return Vec::new() };
+    let Some(master_list) = api.master_list() else { return Vec::new() };
 
     let others = master_list.masters.iter().filter(|master| master.id != api.truth.id());
     others

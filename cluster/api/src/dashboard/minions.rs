@@ -266,7 +266,7 @@ pub async fn show(
 
 /// Returns the changes in a minion's connection that this master remembers, oldest first.
 fn connection_history(api: &Api, minion: &MinionId) -> Vec<ConnectionChange> {
-    let master_list = api.directory();
+    let master_list = api.master_list();
     let name_of = |id| master_name(master_list.as_ref(), id);
 
     api.history

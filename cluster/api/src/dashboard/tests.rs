@@ -140,7 +140,7 @@ fn cluster_status(text: &str) -> ClusterStatus {
         minions_connected: 1,
         coverage: PARTIAL_COVERAGE,
         jobs_open: 0,
-        directory: (1, 2),
+        master_list: (1, 2),
         level: 1,
         backup: None,
         timing: None,

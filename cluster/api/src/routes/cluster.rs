@@ -30,7 +30,7 @@ pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Cluster
     let answering = api.truth.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
     let survey = api.files.survey_of(&answering).await;
     api.read_in_steps(move |api, state| {
-        let Some(directory) = api.directory() else {
+        let Some(master_list) = api.master_list() else {
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
@@ -39,25 +39,25 @@ pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Cluster
             (member.reachable, member.round_trip_us) = (false, None);
         }
         let newest = raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
-        let members = directory.masters.iter().map(|record| member(api, &raft, &survey, newest, record)).collect();
+        let members = master_list.masters.iter().map(|record| member(api, &raft, &survey, newest, record)).collect();
         let counts = state.counts();
         Ok(ClusterStatus {
-            cluster: directory.cluster,
+            cluster: master_list.cluster,
             ca_fingerprint: api.credentials.ca_fingerprint(),
             quorum: raft.quorum.fresh,
             failure_tolerance: failure_tolerance(&raft),
-            leader: raft.quorum.leader.map(|leader| master_name(Some(&directory), leader)),
+            leader: raft.quorum.leader.map(|leader| master_name(Some(&master_list), leader)),
             term: raft.quorum.term,
             members,
             minions_accepted: counts.accepted,
             minions_connected: api.presence.all().len() as u64,
             coverage: Some(api.presence.coverage().into()),
             jobs_open: counts.open_jobs,
-            timing: Some(saltern_members::regions::duty::status(&api.truth, &directory)),
-            directory: (directory.generation, directory.version),
+            timing: Some(saltern_members::regions::duty::status(&api.truth, &master_list)),
+            master_list: (master_list.generation, master_list.version),
             level: state.level(),
-            warnings: super::warnings::collect(api, &directory, &configured, &answering),
-            backup: api.schedule.as_ref().map(|schedule| schedule.status(directory.cluster)),
+            warnings: super::warnings::collect(api, &master_list, &configured, &answering),
+            backup: api.schedule.as_ref().map(|schedule| schedule.status(master_list.cluster)),
         })
     })
     .await

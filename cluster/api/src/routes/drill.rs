@@ -110,14 +110,14 @@ fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
             return Ok(Vec::new());
         }
     };
-    let directory = api.directory().ok_or_else(|| {
+    let master_list = api.master_list().ok_or_else(|| {
         let message = "this master has not caught up with its cluster yet: try again, or ask another one";
         HttpError::new(ApiErrorCode::NoQuorum, message)
     })?;
     let find = |name: &String| {
-        let found = directory.masters.iter().find(|master| master.name == *name);
+        let found = master_list.masters.iter().find(|master| master.name == *name);
         found.map(|master| master.id).filter(|id| *id != api.truth.id()).ok_or_else(|| {
-            let known: Vec<&str> = directory.masters.iter().map(|master| master.name.as_str()).collect();
+            let known: Vec<&str> = master_list.masters.iter().map(|master| master.name.as_str()).collect();
             let message = format!("{name:?} is no other master of this cluster: there are {}", known.join(", "));
             HttpError::new(ApiErrorCode::NotFound, message)
         })
@@ -202,13 +202,13 @@ fn percent(free: u64, reserve: u64) -> u64 {
     cast::saturating::<u64>(hundredths)
 }
 
-/// A digest of the replicated settings and of the directory's number.
+/// A digest of the replicated settings and of the master list's number.
 fn digest(api: &Api) -> String {
     let mut settings = serde_json::to_value(api.truth.tables().settings()).unwrap_or_default();
     if let Some(settings) = settings.as_object_mut() {
         settings.remove("drill_canary");
     }
-    let directory = api.directory().map(|directory| (directory.generation, directory.version));
-    let text = json!({ "settings": settings, "directory": directory }).to_string();
+    let master_list = api.master_list().map(|master_list| (master_list.generation, master_list.version));
+    let text = json!({ "settings": settings, "master_list": master_list }).to_string();
     blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
 }

@@ -81,7 +81,7 @@ pub struct PushQuery {
 pub async fn environments(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<EnvironmentView>> {
     let records = api.truth.tables().environments();
     let survey = api.files.survey().await;
-    let masters = api.directory().map(|directory| directory.masters).unwrap_or_default();
+    let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
     let view = |EnvironmentRecord { tree, name, current, .. }| {
         let holders = masters.iter().filter(|master| survey.holds(master.id, tree, current.commit) == Some(true));
         EnvironmentView { tree, name, masters: holders.map(|master| master.name.clone()).collect(), current }

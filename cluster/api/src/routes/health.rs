@@ -35,7 +35,7 @@ pub async fn livez() -> &'static str {
 
 /// `GET /readyz`, with every check by name if the query says `verbose`.
 pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
-    let own = api.directory().and_then(|directory| directory.master(api.truth.id()).map(|master| master.state));
+    let own = api.master_list().and_then(|master_list| master_list.master(api.truth.id()).map(|master| master.state));
     let checks = checks(&api.truth.status(), own, &api.truth.space().room());
     let faults: Vec<String> =
         checks.iter().filter_map(|check| Some(format!("{}: {}", check.name, check.fault.as_ref()?))).collect();
@@ -54,7 +54,7 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
     }
 }
 
-/// Everything that readiness depends on. `own` is this master's state in the directory, `room` what its disk has left.
+/// Everything that readiness depends on. `own` is this master's state in the master list, `room` what its disk has left.
 pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> Vec<Check> {
     let quorum = (!raft.quorum.fresh).then(|| match raft.quorum.stale_ms {
         Some(ms) => format!("no contact to a majority of the masters for {ms} ms"),
@@ -63,7 +63,7 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
     let newest = raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
     let lag = newest.unwrap_or(0).saturating_sub(raft.applied);
     let caught_up = match own {
-        None => Some("this master is not in the directory that it has applied".into()),
+        None => Some("this master is not in the master list that it has applied".into()),
         Some(MasterState::Joining) => Some("this master is joining".into()),
         Some(MasterState::Active | MasterState::Draining) if lag > LAG_READY_MAX => {
             Some(format!("{lag} entries behind, at most {LAG_READY_MAX} count as caught up"))

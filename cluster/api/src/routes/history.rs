@@ -7,7 +7,7 @@ use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_delivery::watch::history::{known, history};
-use saltern_delivery::watch::view::directory_of;
+use saltern_delivery::watch::view::master_list_of;
 use saltern_wire::api::{ApiErrorCode, JobHistory};
 use saltern_wire::{JobId, MinionId};
 use schemars::JsonSchema;
@@ -32,9 +32,9 @@ pub async fn tell(
     let minion = part.minion;
     operator.look_at(&minion)?;
     api.read(move |api, state| {
-        let directory = directory_of(state);
+        let master_list = master_list_of(state);
         let whereabouts = api.presence.where_is(&minion);
-        match known(state, whereabouts, directory.as_ref(), jid, &minion)? {
+        match known(state, whereabouts, master_list.as_ref(), jid, &minion)? {
             Some(known) => Ok(history(&known)),
             None if state.job(&jid)?.is_none() => Err(no_such_job(jid)),
             None => {

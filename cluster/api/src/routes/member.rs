@@ -34,7 +34,7 @@ pub async fn change(
     name: RequestName,
     JsonBody(request): JsonBody<MemberRequest>,
 ) -> Answered<MemberAnswer> {
-    // A client that repeats the command plans again, so the version of the directory is no part of the request.
+    // A client that repeats the command plans again, so the version of the master list is no part of the request.
     let name = name.bind(&api, &operator, "cluster.members", &(request.change, &request.master))?;
     let answer = admin(&api, &operator).change(&request, name).await?;
     if !request.dry_run {
@@ -94,21 +94,21 @@ pub async fn stop(Shared(api): Shared<Arc<Api>>, Extension(operator): Extension<
 
 fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-    let directory = api.directory().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
+    let master_list = api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
     let secrets = api.truth.tables().secrets()?;
     let own = api.truth.own_secret();
     let holds = |id| if id == api.truth.id() { own } else { api.truth.secret_of(id) } == Some(secrets.epoch);
     let (holders, missing): (Vec<_>, Vec<_>) =
-        directory.masters.iter().map(|master| master.id).partition(|id| holds(*id));
-    let names = |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&directory), id)).collect();
+        master_list.masters.iter().map(|master| master.id).partition(|id| holds(*id));
+    let names = |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&master_list), id)).collect();
 
     let accusations = sharing::accusations(&api.truth)
         .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
     let wrong_dealers = accusations
         .iter()
         .filter_map(|accusation| {
-            let dealer = directory.master(accusation.dealer)?.name.clone();
-            Some(WrongDealer { dealer, witness: master_name(Some(&directory), accusation.witness) })
+            let dealer = master_list.master(accusation.dealer)?.name.clone();
+            Some(WrongDealer { dealer, witness: master_name(Some(&master_list), accusation.witness) })
         })
         .collect();
 

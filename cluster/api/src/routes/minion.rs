@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_wire::api::{ApiErrorCode, MinionList, MinionView};
 use saltern_wire::key::KeyState;
-use saltern_wire::master::{Directory, master_name};
+use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::{MinionId, Ordinal};
 use std::sync::Arc;
 
@@ -22,11 +22,11 @@ pub async fn list(
     _: Fresh,
 ) -> Answered<MinionList> {
     api.read(move |api, state| {
-        let directory = api.directory();
+        let master_list = api.master_list();
         let last = state.newest_jobs_of(&state.accepted_ordinals(), JOBS_LOOKED_AT_MAX)?;
         let view = |(ordinal, id)| MinionView {
             last_job: last.get(&ordinal).copied(),
-            ..view(api, directory.as_ref(), ordinal, id)
+            ..view(api, master_list.as_ref(), ordinal, id)
         };
         let seen = state.accepted().into_iter().filter(|(_, id)| operator.sees(id));
         let mut minions: Vec<MinionView> = seen.map(view).collect();
@@ -55,7 +55,7 @@ pub async fn show(
             };
             return Err(HttpError::new(ApiErrorCode::NotFound, message));
         };
-        let mut view = view(api, api.directory().as_ref(), ordinal, id.clone());
+        let mut view = view(api, api.master_list().as_ref(), ordinal, id.clone());
         let own = std::iter::once(ordinal.0).collect();
         view.coverage = Some(api.presence.coverage().into());
         view.last_job = state.newest_jobs_of(&own, JOBS_LOOKED_AT_MAX)?.remove(&ordinal);
@@ -68,7 +68,7 @@ pub async fn show(
     .await
 }
 
-fn view(api: &Api, directory: Option<&Directory>, ordinal: Ordinal, id: MinionId) -> MinionView {
+fn view(api: &Api, master_list: Option<&MasterList>, ordinal: Ordinal, id: MinionId) -> MinionView {
     let whereabouts = api.presence.where_is(&id);
     MinionView {
         cloned: api.truth.tables().cloned_since(&id),
@@ -78,7 +78,7 @@ fn view(api: &Api, directory: Option<&Directory>, ordinal: Ordinal, id: MinionId
         id,
         ordinal,
         presence: whereabouts.presence,
-        master: whereabouts.master.map(|master| master_name(directory, master)),
+        master: whereabouts.master.map(|master| master_name(master_list, master)),
         since: whereabouts.since,
         version: whereabouts.version,
         round_trip_us: whereabouts.round_trip_us,

@@ -72,7 +72,7 @@ use saltern_wire::RequestId;
 use saltern_wire::access::Role;
 use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Io;
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -280,10 +280,10 @@ impl Api {
         })
     }
 
-    /// The newest directory; `None` before the cluster was bootstrapped.
-    pub fn directory(&self) -> Option<Directory> {
-        let signed = self.truth.tables().directory()?;
-        signed.peek().inspect_err(|error| tracing::error!(%error, "the directory cannot be read")).ok()
+    /// The newest master list; `None` before the cluster was bootstrapped.
+    pub fn master_list(&self) -> Option<MasterList> {
+        let signed = self.truth.tables().master_list()?;
+        signed.peek().inspect_err(|error| tracing::error!(%error, "the master list cannot be read")).ok()
     }
 
     /// Waits for a turn to read the tables, as long as the client does.

@@ -17,7 +17,7 @@ use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::presence::Dispatch;
 use saltern_wire::api::moves::{MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
 use saltern_wire::api::{ApiErrorCode, Presence};
-use saltern_wire::master::{Directory, MasterState, master_name};
+use saltern_wire::master::{MasterList, MasterState, master_name};
 use saltern_wire::{MasterId, MinionId, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,11 +65,11 @@ impl From<MoveError> for HttpError {
 }
 
 /// The master that `wanted` names, if it takes minions.
-fn destination(directory: &Directory, wanted: &str, answers: impl Fn(MasterId) -> bool) -> Result<MasterId, MoveError> {
-    let named = directory.masters.iter().find(|master| master.name == wanted);
-    let numbered = || directory.masters.iter().find(|master| master.id.to_string() == wanted);
+fn destination(master_list: &MasterList, wanted: &str, answers: impl Fn(MasterId) -> bool) -> Result<MasterId, MoveError> {
+    let named = master_list.masters.iter().find(|master| master.name == wanted);
+    let numbered = || master_list.masters.iter().find(|master| master.id.to_string() == wanted);
     let Some(master) = named.or_else(numbered) else {
-        let known: Vec<&str> = directory.masters.iter().map(|master| master.name.as_str()).collect();
+        let known: Vec<&str> = master_list.masters.iter().map(|master| master.name.as_str()).collect();
         return Err(MoveError::NoSuchMaster { wanted: wanted.into(), known: known.join(", ") });
     };
     match master.state {
@@ -90,7 +90,7 @@ pub async fn ask(
         return Err(MoveError::TooMany(request.minions.len()).into());
     }
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-    let directory = api.directory().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
+    let master_list = api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
     let own = api.truth.id();
     let silent =
         if request.ask && request.to.is_some() { super::cluster::probe_members(&api).await.silent } else { Vec::new() };
@@ -98,21 +98,21 @@ pub async fn ask(
     let answers = |id| id == own || (answering.contains(&id) && !silent.contains(&id));
     // Who only looks wants to know how it went, also if the other master has died meanwhile.
     let to = match &request.to {
-        Some(wanted) if request.ask => Some(destination(&directory, wanted, answers)?),
-        Some(wanted) => Some(destination(&directory, wanted, |_| true)?),
+        Some(wanted) if request.ask => Some(destination(&master_list, wanted, answers)?),
+        Some(wanted) => Some(destination(&master_list, wanted, |_| true)?),
         None => None,
     };
     let mut answer = MoveAnswer::default();
     let mut asked: BTreeMap<MasterId, Vec<(Ordinal, MinionId)>> = BTreeMap::new();
     for (minion, from) in &request.minions {
-        match look(&api, &directory, minion, from, to) {
+        match look(&api, &master_list, minion, from, to) {
             Found::Moved(master) => drop(answer.moved.insert(minion.clone(), master)),
             Found::Stays(reason) => answer.stayed.push(Stayed { minion: minion.clone(), reason }),
             Found::Here(..) if !request.ask => answer.asked.push(minion.clone()),
             Found::Here(master, ordinal) => asked.entry(master).or_default().push((ordinal, minion.clone())),
         }
     }
-    let asking = asked.into_iter().map(|(master, minions)| ask_at(&api, &directory, master, minions, to));
+    let asking = asked.into_iter().map(|(master, minions)| ask_at(&api, &master_list, master, minions, to));
     for part in futures::future::join_all(asking).await {
         answer.asked.extend(part.asked);
         answer.stayed.extend(part.stayed);
@@ -138,12 +138,12 @@ enum Found {
     Here(MasterId, Ordinal),
 }
 
-fn look(api: &Api, directory: &Directory, minion: &MinionId, from: &str, to: Option<MasterId>) -> Found {
+fn look(api: &Api, master_list: &MasterList, minion: &MinionId, from: &str, to: Option<MasterId>) -> Found {
     let Some(ordinal) = api.truth.tables().ordinal_of(minion) else {
         return Found::Stays("no minion of this name is accepted".into());
     };
     let whereabouts = api.presence.where_is(minion);
-    let name = |master| master_name(Some(directory), master);
+    let name = |master| master_name(Some(master_list), master);
     match (whereabouts.presence, whereabouts.master) {
         (Presence::Connected, Some(master)) => {
             let arrived = match to {
@@ -167,7 +167,7 @@ fn look(api: &Api, directory: &Directory, minion: &MinionId, from: &str, to: Opt
 /// Has the master that they are attached to ask these minions.
 async fn ask_at(
     api: &Api,
-    directory: &Directory,
+    master_list: &MasterList,
     master: MasterId,
     minions: Vec<(Ordinal, MinionId)>,
     to: Option<MasterId>,
@@ -184,7 +184,7 @@ async fn ask_at(
             Err(error) => Err(error.to_string()),
         }
     };
-    let name = master_name(Some(directory), master);
+    let name = master_name(Some(master_list), master);
     let mut answer = MoveAnswer::default();
     for (ordinal, minion) in minions {
         let reason = match verdicts.as_ref().map(|verdicts| verdicts.get(&ordinal)) {
@@ -208,13 +208,13 @@ mod tests {
     #[test]
     fn a_destination_that_takes_no_minions_is_refused_with_its_name_and_a_way_out() {
         let state = Arc::clone(MemoryReplica::bootstrap(3)[0].replica().tables());
-        let signed = state.directory().expect("a directory");
-        let mut directory = signed.peek().expect("a directory");
-        directory.masters[1].state = MasterState::Draining;
-        let names: Vec<String> = directory.masters.iter().map(|master| master.name.clone()).collect();
-        let ids: Vec<MasterId> = directory.masters.iter().map(|master| master.id).collect();
+        let signed = state.master_list().expect("a directory");
+        let mut master_list = signed.peek().expect("a directory");
+        master_list.masters[1].state = MasterState::Draining;
+        let names: Vec<String> = master_list.masters.iter().map(|master| master.name.clone()).collect();
+        let ids: Vec<MasterId> = master_list.masters.iter().map(|master| master.id).collect();
         let silent = ids[2];
-        let to = |wanted: &str| destination(&directory, wanted, |id| id != silent);
+        let to = |wanted: &str| destination(&master_list, wanted, |id| id != silent);
         assert_eq!(to(&names[0]), Ok(ids[0]));
         assert_eq!(to(&ids[0].to_string()), Ok(ids[0]), "by its number");
         for (wanted, code, words) in [

@@ -24,11 +24,11 @@ pub async fn foretell(Shared(api): Shared<Arc<Api>>, _: Fresh, Query(asked): Que
     let losses = Loss::parse_all(&asked.lose).map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     let survey = api.files.survey().await;
     api.read(move |api, state| {
-        let Some(directory) = api.directory() else {
+        let Some(master_list) = api.master_list() else {
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
-        let members = duty::members(&api.truth, &directory, |id| api.presence.sessions_of(id).unwrap_or(0));
+        let members = duty::members(&api.truth, &master_list, |id| api.presence.sessions_of(id).unwrap_or(0));
         let cluster = Cluster {
             members: &members,
             leader: api.truth.quorum().leader,

@@ -3,7 +3,7 @@
 use super::Api;
 use saltern_wire::MasterId;
 use saltern_wire::api::ClusterWarning;
-use saltern_wire::master::{Directory, master_name};
+use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `reachable` the masters that answer.
 pub(super) fn collect(
     api: &Api,
-    directory: &Directory,
+    master_list: &MasterList,
     configured: &BTreeMap<MasterId, ConfiguredSettings>,
     reachable: &BTreeSet<MasterId>,
 ) -> Vec<ClusterWarning> {
@@ -32,7 +32,7 @@ pub(super) fn collect(
         for overridden in settings.overridden(configured) {
             warnings.push(ClusterWarning {
                 check: "settings".into(),
-                subject: master_name(Some(directory), *master),
+                subject: master_name(Some(master_list), *master),
                 text: overridden.to_string(),
                 remedy: overridden.remedy(),
                 is_error: true,

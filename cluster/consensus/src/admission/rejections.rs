@@ -74,7 +74,7 @@ pub enum Reason {
     WriteStall,
     /// A proposal without a majority to take it.
     NoQuorum,
-    /// A master that is neither in the directory nor in the group.
+    /// A master that is neither in the master list nor in the group.
     MeshStranger,
     /// A message of another master that cannot be read.
     MeshMalformed,

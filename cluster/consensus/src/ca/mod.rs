@@ -3,7 +3,7 @@
 //! ```text
 //!   something is to be signed ─▶ each signer works out the bytes from its own truth ─▶ one signature        (signing)
 //!   the voters change ─▶ each new holder asks each dealer for its part ─▶ its share is on its disk            (sharing)
-//!   a new directory   ─▶ decided on: Plan ─▶ signed ─▶ in place: Directory                                    (saltern_members)
+//!   a new master list   ─▶ decided on: Plan ─▶ signed ─▶ in place: Directory                                    (saltern_members)
 //! ```
 //!
 //! The key is shared out among the voters ([`saltern_wire::crypto::threshold`]). It is whole only in one file, the root key, which

@@ -85,9 +85,9 @@ impl Suspects {
 
 /// Returns the reports of wrong dealing that still count: those of witnesses that have not been removed.
 pub fn accusations(truth: &Truth) -> Result<Vec<Accusation>, CaError> {
-    let directory = in_place(truth.tables())?;
+    let master_list = in_place(truth.tables())?;
     let mut accusations = custody(truth)?.accusations;
-    accusations.retain(|accusation| directory.master(accusation.witness).is_some());
+    accusations.retain(|accusation| master_list.master(accusation.witness).is_some());
     Ok(accusations)
 }
 
@@ -104,16 +104,16 @@ fn is_due(
     !wanted.is_empty() && (surplus || lacking || usize::from(holders.threshold) > majority(wanted.len()))
 }
 
-/// Whether `holders` are the `voters` of the group, give or take changes toward the voters that the directory has `listed`.
+/// Whether `holders` are the `voters` of the group, give or take changes toward the voters that the master list has `listed`.
 fn is_called_for(holders: &[MasterId], voters: &BTreeSet<MasterId>, listed: &BTreeSet<MasterId>) -> bool {
     voters.intersection(listed).all(|voter| holders.contains(voter))
         && holders.iter().all(|holder| voters.contains(holder) || listed.contains(holder))
 }
 
-/// Has exactly those of `voters` hold shares that are in the directory, as far as they answer. Call it at the leader.
+/// Has exactly those of `voters` hold shares that are in the master list, as far as they answer. Call it at the leader.
 pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(), CaError> {
-    let (reachable, directory) = (truth.reachable(), in_place(truth.tables())?);
-    let wanted: BTreeSet<MasterId> = voters.iter().copied().filter(|id| directory.master(*id).is_some()).collect();
+    let (reachable, master_list) = (truth.reachable(), in_place(truth.tables())?);
+    let wanted: BTreeSet<MasterId> = voters.iter().copied().filter(|id| master_list.master(*id).is_some()).collect();
     let lost = |held: &Holders| -> BTreeSet<MasterId> {
         reachable.iter().copied().filter(|id| truth.signer().lost_share(*id) == Some(held.number)).collect()
     };
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dealer_deals_to_the_voters_and_follows_only_changes_that_the_directory_wants() {
+    fn a_dealer_deals_to_the_voters_and_follows_only_changes_that_the_master_list_wants() {
         for (holders, listed, deals) in [
             (&[1, 2, 3][..], &[1, 2, 3][..], true),
             (&[3], &[1, 2, 3], false),

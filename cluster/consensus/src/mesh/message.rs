@@ -11,7 +11,7 @@ use saltern_wire::api::{ApiError, JoinGrant, Joiner};
 use saltern_wire::codec::{Encoded, encode};
 use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharing};
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::profile::Profile;
 use saltern_wire::{LogicalTime, MasterId, Ordinal, Revision};
 use serde::{Deserialize, Serialize};
@@ -309,8 +309,8 @@ pub enum Response {
     Files(crate::mesh::files::FilesReply),
     /// A digest of the settings by which it renders pillar.
     PillarSettings(String),
-    /// The asking master is no member of the cluster any more: this directory does not name it.
-    Expelled(Box<Signed<Directory>>),
+    /// The asking master is no member of the cluster any more: this master list does not name it.
+    Expelled(Box<Signed<MasterList>>),
     /// The question could not be served.
     Failed(String),
 }

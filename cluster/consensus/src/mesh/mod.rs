@@ -28,7 +28,7 @@ use crate::mesh::message::{Channel, Request, Response};
 use parking_lot::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Address, Link, TransportError};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,8 +57,8 @@ pub trait MeshListener: Send + 'static {
 /// Why a call brought no reply.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MeshError {
-    /// The master is not in the directory.
-    #[error("master {0} is neither in the directory nor in the group")]
+    /// The master is not in the master list.
+    #[error("master {0} is neither in the master list nor in the group")]
     Stranger(MasterId),
     /// Nothing was sent.
     #[error("master {to} is unreachable: {cause}")]
@@ -91,7 +91,7 @@ pub struct Places {
 pub struct Mesh {
     transport: Arc<dyn MeshTransport>,
     addresses: Mutex<BTreeMap<MasterId, Address>>,
-    /// Addresses as the group's log holds them: what there is before the directory is applied.
+    /// Addresses as the group's log holds them: what there is before the master list is applied.
     members: Mutex<BTreeMap<MasterId, Address>>,
     callers: Mutex<BTreeMap<(MasterId, Channel), Arc<Caller>>>,
     places: Option<Places>,
@@ -118,25 +118,25 @@ impl Mesh {
         }
     }
 
-    /// Takes the masters' addresses from a directory. Links to masters that moved or left are dropped, and opened anew if need be.
-    pub fn learn(&self, directory: &Directory) {
+    /// Takes the masters' addresses from a master list. Links to masters that moved or left are dropped, and opened anew if need be.
+    pub fn learn(&self, master_list: &MasterList) {
         let fresh: BTreeMap<_, _> =
-            directory.masters.iter().map(|master| (master.id, master.endpoints.mesh.clone())).collect();
+            master_list.masters.iter().map(|master| (master.id, master.endpoints.mesh.clone())).collect();
         let mut addresses = self.addresses.lock();
         let mut callers = self.callers.lock();
         callers.retain(|(id, _), _| fresh.get(id) == addresses.get(id));
         let before = std::mem::replace(&mut *addresses, fresh);
-        // A master that left the directory may stay in the group for a moment, and its share of the CA's key is needed.
+        // A master that left the master list may stay in the group for a moment, and its share of the CA's key is needed.
         let gone = before.into_iter().filter(|(id, _)| !addresses.contains_key(id));
         self.members.lock().extend(gone);
     }
 
-    /// Takes a member's address from the group's log. The directory's address, where there is one, goes first.
+    /// Takes a member's address from the group's log. The master list's address, where there is one, goes first.
     pub fn learn_member(&self, master: MasterId, address: Address) {
         self.members.lock().insert(master, address);
     }
 
-    /// The masters of the directory. A member of the group may be missing here, and is reached all the same.
+    /// The masters of the master list. A member of the group may be missing here, and is reached all the same.
     pub fn listed(&self) -> BTreeSet<MasterId> {
         self.addresses.lock().keys().copied().collect()
     }

@@ -28,7 +28,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Why something of another master was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfit {
-    /// It is neither in the directory nor in the group.
+    /// It is neither in the master list nor in the group.
     Stranger,
     /// It said what cannot be read.
     Malformed,
@@ -37,11 +37,11 @@ pub enum Unfit {
 /// Answers the other masters.
 #[async_trait::async_trait]
 pub trait MeshService: Send + Sync + 'static {
-    /// Whether links from `master` are served at all (it is in the directory).
+    /// Whether links from `master` are served at all (it is in the master list).
     fn admits(&self, master: MasterId) -> bool;
     /// Whether a master that is not admitted (any more) may still ask to rejoin: its answer to an earlier wish was lost.
     fn hears_out(&self, master: MasterId) -> bool;
-    /// What a master that is not admitted is told instead of an answer: the directory that does not name it. `None` if there is
+    /// What a master that is not admitted is told instead of an answer: the master list that does not name it. `None` if there is
     /// nothing to show.
     fn expelled(&self, master: MasterId) -> Option<Response>;
     /// Answers one question.
@@ -101,7 +101,7 @@ async fn accept_all(
             }
             Ok((from, link)) => {
                 service.note_refused(from, Unfit::Stranger);
-                tracing::warn!(%from, peer = link.peer, "refused a master that is not in the directory");
+                tracing::warn!(%from, peer = link.peer, "refused a master that is not in the master list");
                 if let (Ok(place), Some(word)) = (Arc::clone(&farewells).try_acquire_owned(), service.expelled(from)) {
                     let stop = stop.clone();
                     tasks.spawn(async move {

@@ -7,8 +7,8 @@
 //! | `state.secrets` | every state secret that this master was given ([`super::ring`]) |
 //! | `ca.shares` | this master's share of the CA's key ([`super::ring`]) |
 //! | `ca.pem`, `tls.pem` | the X.509 certificates of the cluster CA and of this master |
-//! | `master.json` | everything public: cluster, id, name, endpoints, certificate, directory. Written last |
-//! | `directory.json` | the newest directory that this master has applied, for the day on which its tables cannot be read |
+//! | `master.json` | everything public: cluster, id, name, endpoints, certificate, master list. Written last |
+//! | `directory.json` | the newest master list that this master has applied, for the day on which its tables cannot be read |
 //!
 //! **Invariant.** A folder without `master.json` belongs to no master: a process that is killed half way through writing leaves a
 //! folder that counts as empty. With it, every file is there and fits the others, or [`Credentials::load`] says which does
@@ -19,7 +19,7 @@ use super::{PkiError, certificate_from_pem, certified_key, peer_master_id};
 use rustls::pki_types::CertificateDer;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::io::Disk;
-use saltern_wire::master::{Certificate, Directory, Endpoints};
+use saltern_wire::master::{Certificate, MasterList, Endpoints};
 use saltern_wire::{ClusterId, MasterId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -34,13 +34,13 @@ const SECRET_FILE: &str = "state.secret";
 const CA_FILE: &str = "ca.pem";
 const TLS_FILE: &str = "tls.pem";
 
-/// The newest directory that was applied. Not part of the credentials: without it the one in [`MASTER_FILE`] has to do.
-pub const DIRECTORY_FILE: &str = "directory.json";
+/// The newest master list that was applied. Not part of the credentials: without it the one in [`MASTER_FILE`] has to do.
+pub const MASTER_LIST_FILE: &str = "directory.json";
 
 /// Every file that [`Credentials::store`] writes, in its order.
 pub const FILES: [&str; 5] = [IDENTITY_FILE, SECRET_FILE, CA_FILE, TLS_FILE, MASTER_FILE];
 
-/// Longest file that is read, in bytes: a directory of 32 masters written as JSON numbers stays below a fifth of it.
+/// Longest file that is read, in bytes: a master list of 32 masters written as JSON numbers stays below a fifth of it.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A master's identity, certificates and secrets.
@@ -78,8 +78,8 @@ pub struct Credentials {
     pub ring: Arc<Keyring>,
     /// This master's shares of the CA's key.
     pub shares: Arc<Keyring>,
-    /// The newest directory outside of the truth: as it was when this master was bootstrapped or joined, or as it was kept since.
-    pub directory: Signed<Directory>,
+    /// The newest master list outside of the truth: as it was when this master was bootstrapped or joined, or as it was kept since.
+    pub master_list: Signed<MasterList>,
 }
 
 /// Why a data folder gives no credentials.
@@ -111,7 +111,7 @@ pub enum CredentialsError {
 
 /// The reasons why the saved list of masters cannot be used. A master starts without it.
 #[derive(Debug, thiserror::Error)]
-pub enum KeptDirectoryError {
+pub enum KeptMasterListError {
     /// The file cannot be read.
     #[error(transparent)]
     Unreadable(#[from] CredentialsError),
@@ -138,7 +138,8 @@ struct MasterFile {
     zone: String,
     ca: PublicKey,
     certificate: Signed<Certificate>,
-    directory: Signed<Directory>,
+    #[serde(rename = "directory")]
+    master_list: Signed<MasterList>,
 }
 
 /// The newest format of [`MASTER_FILE`] that this build reads, and the one it writes.
@@ -183,41 +184,41 @@ impl Credentials {
             ring: Keyring::load(&state_secret, disk, folder).map_err(unread)?,
             shares: Keyring::load_shares(disk, folder).map_err(unread)?,
             state_secret,
-            directory: file.directory,
+            master_list: file.master_list,
         };
         credentials.check().map_err(|(name, cause)| malformed(folder, name, cause))?;
-        match credentials.kept_directory(disk, folder) {
-            Ok(kept) => credentials.directory = kept.unwrap_or(credentials.directory),
-            Err(error) => tracing::warn!(cause = error.to_string(), "the saved directory of masters is ignored"),
+        match credentials.kept_master_list(disk, folder) {
+            Ok(kept) => credentials.master_list = kept.unwrap_or(credentials.master_list),
+            Err(error) => tracing::warn!(cause = error.to_string(), "the saved master list is ignored"),
         }
         Ok(credentials)
     }
 
-    /// Keeps `directory` beside the credentials, durably. The caller has verified it.
-    pub fn keep_directory(disk: &dyn Disk, folder: &Path, directory: &Signed<Directory>) -> std::io::Result<()> {
-        let text = serde_json::to_string(directory).map_err(std::io::Error::other)?;
-        disk.replace(&folder.join(DIRECTORY_FILE), format!("{text}\n").as_bytes())
+    /// Keeps `master_list` beside the credentials, durably. The caller has verified it.
+    pub fn keep_master_list(disk: &dyn Disk, folder: &Path, master_list: &Signed<MasterList>) -> std::io::Result<()> {
+        let text = serde_json::to_string(master_list).map_err(std::io::Error::other)?;
+        disk.replace(&folder.join(MASTER_LIST_FILE), format!("{text}\n").as_bytes())
     }
 
     /// Returns the saved list of masters, if there is one and it is newer than the one in use.
     ///
     /// Fails if the file cannot be read or parsed, or if its signature is not valid.
-    pub fn kept_directory(
+    pub fn kept_master_list(
         &self,
         disk: &dyn Disk,
         folder: &Path,
-    ) -> Result<Option<Signed<Directory>>, KeptDirectoryError> {
-        let Some(text) = read_text(disk, folder, DIRECTORY_FILE)? else {
+    ) -> Result<Option<Signed<MasterList>>, KeptMasterListError> {
+        let Some(text) = read_text(disk, folder, MASTER_LIST_FILE)? else {
             return Ok(None);
         };
 
-        let invalid = |error: &dyn fmt::Display| KeptDirectoryError::Invalid {
-            path: folder.join(DIRECTORY_FILE),
+        let invalid = |error: &dyn fmt::Display| KeptMasterListError::Invalid {
+            path: folder.join(MASTER_LIST_FILE),
             cause: error.to_string(),
         };
-        let kept: Signed<Directory> = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
+        let kept: Signed<MasterList> = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
         let listed = kept.verify(&self.ca).map_err(|error| invalid(&error))?.into_inner();
-        let held = self.directory.verify(&self.ca).map_err(|error| invalid(&error))?;
+        let held = self.master_list.verify(&self.ca).map_err(|error| invalid(&error))?;
         Ok(Some(kept).filter(|_| listed.replaces(&held)))
     }
 
@@ -233,7 +234,7 @@ impl Credentials {
             zone: self.zone.clone(),
             ca: self.ca,
             certificate: self.certificate.clone(),
-            directory: self.directory.clone(),
+            master_list: self.master_list.clone(),
         };
         let public =
             serde_json::to_string_pretty(&file).map_err(|error| malformed(folder, MASTER_FILE, error.to_string()))?;
@@ -282,7 +283,7 @@ impl Credentials {
         if (certificate.cluster, certificate.master, certificate.public_key) != (self.cluster, self.master, own) {
             return Err((IDENTITY_FILE, "the certificate in master.json is for another key or master".into()));
         }
-        self.directory.verify(&self.ca).map_err(|error| (MASTER_FILE, format!("the directory: {error}")))?;
+        self.master_list.verify(&self.ca).map_err(|error| (MASTER_FILE, format!("the master list: {error}")))?;
         if certified_key(&self.ca_certificate) != Some(self.ca) {
             return Err((CA_FILE, "it is not the certificate of the CA in master.json".into()));
         }

@@ -11,7 +11,7 @@
 //! of [`Authority`], for a moment, while a cluster is bootstrapped, restored or recovered.
 //!
 //! **Validity.** Certificates name no end (RFC 5280, section 4.1.2.5) and a beginning long past, and [`tls`] checks them at a
-//! fixed instant: no clock decides whether two masters may speak. A master is withdrawn by a directory without it, never by
+//! fixed instant: no clock decides whether two masters may speak. A master is withdrawn by a master list without it, never by
 //! waiting.
 //!
 //! **It refuses** rustls' process-wide default provider: *ring* is named in every configuration.
@@ -32,7 +32,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use saltern_wire::crypto::identity::Statement;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, PublicKey, Signature, Signed};
-use saltern_wire::master::{Certificate, Directory, Endpoints};
+use saltern_wire::master::{Certificate, MasterList, Endpoints};
 use saltern_wire::{ClusterId, MasterId};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -95,9 +95,9 @@ impl Authority {
         self.sign(&Certificate { cluster: self.cluster, master, name: name.into(), public_key, generation })
     }
 
-    /// The directory as minions obey it.
-    pub fn sign_directory(&self, directory: &Directory) -> Signed<Directory> {
-        self.sign(directory)
+    /// The master list as minions obey it.
+    pub fn sign_master_list(&self, master_list: &MasterList) -> Signed<MasterList> {
+        self.sign(master_list)
     }
 
     fn sign<T: Statement>(&self, value: &T) -> Signed<T> {

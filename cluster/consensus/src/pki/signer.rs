@@ -8,7 +8,7 @@ use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::{Commitment, Nonces, Share, ThresholdError};
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::freshness::Newest;
-use saltern_wire::master::{Certificate, Directory};
+use saltern_wire::master::{Certificate, MasterList};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,13 +134,14 @@ impl Signer {
 /// What the masters sign together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Signable {
-    /// The certificate that a master shows in sessions. It has an id, and may be on its way into the directory.
+    /// The certificate that a master shows in sessions. It has an id, and may be on its way into the master list.
     Certificate(MasterId),
-    /// The X.509 certificate of a master of the directory.
+    /// The X.509 certificate of a master of the master list.
     Tls(MasterId),
-    /// The directory that was decided on, by its generation and version.
-    Directory(u64, u64),
-    /// That the directory in place is the newest one, for minions that asked.
+    /// The master list that was decided on, by its generation and version.
+    #[serde(rename = "Directory")]
+    MasterList(u64, u64),
+    /// That the master list in place is the newest one, for minions that asked.
     Newest(Newest),
 }
 
@@ -150,24 +151,24 @@ impl Signable {
         match self {
             Self::Certificate(master) => Ok(Signed::message(&certificate_of(state, *master)?)),
             Self::Tls(master) => {
-                let (directory, ca) = (in_place(state)?, ca_of(state)?);
+                let (master_list, ca) = (in_place(state)?, ca_of(state)?);
                 let record =
-                    directory.master(*master).ok_or_else(|| CaError::Rejected(format!("the directory does not name {master}")))?;
-                let (cluster, public_key, endpoints) = (directory.cluster, &record.public_key, &record.endpoints);
+                    master_list.master(*master).ok_or_else(|| CaError::Rejected(format!("the master list does not name {master}")))?;
+                let (cluster, public_key, endpoints) = (master_list.cluster, &record.public_key, &record.endpoints);
                 let bearer = Bearer { cluster, master: *master, public_key, endpoints };
                 bearer.tls_message(&ca).map_err(|error| CaError::Rejected(error.to_string()))
             }
-            Self::Directory(generation, version) => {
-                let planned = state.planned_directory()?;
+            Self::MasterList(generation, version) => {
+                let planned = state.planned_master_list()?;
                 let wanted = planned.filter(|next| (next.generation, next.version) == (*generation, *version));
-                let missing = || CaError::Rejected(format!("no directory {generation}.{version} waits to be signed"));
+                let missing = || CaError::Rejected(format!("no master list {generation}.{version} waits to be signed"));
                 wanted.map(|next| Signed::message(&next)).ok_or_else(missing)
             }
             Self::Newest(newest) => {
-                let directory = in_place(state)?;
-                let held = (directory.generation, directory.version);
-                if (newest.cluster, newest.directory) != (directory.cluster, held) {
-                    return Err(CaError::Rejected(format!("the newest directory is {}.{}", held.0, held.1)));
+                let master_list = in_place(state)?;
+                let held = (master_list.generation, master_list.version);
+                if (newest.cluster, newest.master_list) != (master_list.cluster, held) {
+                    return Err(CaError::Rejected(format!("the newest master list is {}.{}", held.0, held.1)));
                 }
                 let setting = state.settings().auth_max_stale_seconds;
                 if newest.age_seconds_max != setting {
@@ -181,16 +182,16 @@ impl Signable {
 
 /// The certificate of a master that was given an id.
 pub fn certificate_of(state: &Tables, master: MasterId) -> Result<Certificate, CaError> {
-    let directory = in_place(state)?;
+    let master_list = in_place(state)?;
     let joined = state.masters()?.into_iter().find(|row| row.master == master);
     let row = joined.ok_or_else(|| CaError::Rejected(format!("no master has the id {master}")))?;
-    let (cluster, generation) = (directory.cluster, directory.generation);
+    let (cluster, generation) = (master_list.cluster, master_list.generation);
     Ok(Certificate { cluster, master, name: row.name, public_key: row.public_key, generation })
 }
 
-pub(crate) fn in_place(state: &Tables) -> Result<Directory, CaError> {
-    let signed = state.directory().ok_or(CaError::NoCluster)?;
-    signed.peek().map_err(|error| CaError::Rejected(format!("the directory: {error}")))
+pub(crate) fn in_place(state: &Tables) -> Result<MasterList, CaError> {
+    let signed = state.master_list().ok_or(CaError::NoCluster)?;
+    signed.peek().map_err(|error| CaError::Rejected(format!("the master list: {error}")))
 }
 
 pub(crate) fn ca_of(state: &Tables) -> Result<PublicKey, CaError> {

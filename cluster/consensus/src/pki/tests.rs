@@ -42,8 +42,8 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
         role: saltern_wire::master::Role::Voter,
     };
     let masters = vec![record];
-    let directory =
-        Directory { cluster: CLUSTER, generation: 1, version: 1, masters, succeeds: vec![], retired: vec![] };
+    let master_list =
+        MasterList { cluster: CLUSTER, generation: 1, version: 1, masters, succeeds: vec![], retired: vec![] };
     let ca_certificate_pem = authority.certificate_pem().expect("issued");
     let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints).expect("issued");
     Credentials {
@@ -63,7 +63,7 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
         state_secret: Zeroizing::new([9; 32]),
         ring: ring::Keyring::new(&Zeroizing::new([9; 32])),
         shares: ring::Keyring::of_shares(Some((1, authority.key()))),
-        directory: authority.sign_directory(&directory),
+        master_list: authority.sign_master_list(&master_list),
     }
 }
 
@@ -225,7 +225,7 @@ fn what_is_stored_is_loaded_and_nothing_else() {
     let loaded = Credentials::load(&disk, folder).expect("loaded");
     assert_eq!((loaded.master, loaded.cluster, &loaded.name), (one.master, one.cluster, &one.name));
     assert_eq!(loaded.identity.public_key(), one.identity.public_key());
-    assert_eq!((&loaded.directory, &loaded.certificate), (&one.directory, &one.certificate));
+    assert_eq!((&loaded.master_list, &loaded.certificate), (&one.master_list, &one.certificate));
     assert_eq!(*loaded.state_secret, *one.state_secret);
 
     // A file of another master, a missing one and a damaged one are each named.

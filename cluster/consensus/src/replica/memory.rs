@@ -14,7 +14,7 @@ use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, Signature, Signed};
 use saltern_wire::io::{Address, Clock};
-use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
 use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId, RequestId, Revision};
 use std::collections::BTreeMap;
@@ -51,8 +51,8 @@ pub fn certificate(id: u64) -> Signed<Certificate> {
     Signed::new(&certificate, &ca())
 }
 
-/// Returns a signed directory of the masters with the ids 1 to `masters`.
-pub(crate) fn directory(version: u64, masters: u64) -> Signed<Directory> {
+/// Returns a signed master list with the ids 1 to `masters`.
+pub(crate) fn master_list(version: u64, masters: u64) -> Signed<MasterList> {
     let record = |id: u64| {
         let at = |port| Address::new(format!("m{id}"), port);
         MasterRecord {
@@ -70,7 +70,7 @@ pub(crate) fn directory(version: u64, masters: u64) -> Signed<Directory> {
     };
     let masters = (1..=masters).map(record).collect();
     Signed::new(
-        &Directory { cluster: CLUSTER, generation: 1, version, masters, succeeds: vec![], retired: vec![] },
+        &MasterList { cluster: CLUSTER, generation: 1, version, masters, succeeds: vec![], retired: vec![] },
         &ca(),
     )
 }
@@ -143,7 +143,7 @@ impl MemoryReplica {
             ca: ca().public_key(),
             secret_check: vec![1],
             ca_certificate_pem: "-".into(),
-            directory: directory(1, 1),
+            master_list: master_list(1, 1),
             settings: Box::new(settings),
             level: saltern_wire::level::LEVEL,
         };
@@ -154,7 +154,7 @@ impl MemoryReplica {
         for id in 2..=masters {
             let public_key = master_key(id).public_key();
             first(MasterCommand::Join { secret_hash, name: format!("m{id}"), public_key });
-            first(MasterCommand::Directory { directory: directory(id, id) });
+            first(MasterCommand::MasterList { master_list: master_list(id, id) });
         }
         all
     }

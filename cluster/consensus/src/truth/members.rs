@@ -5,15 +5,15 @@ use crate::pki::Credentials;
 use crate::pki::signer::Signer;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Signed;
-use saltern_wire::master::{Directory, MasterState, Role};
+use saltern_wire::master::{MasterList, MasterState, Role};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::OnceLock;
 
-/// A directory that does not name this master: it was removed.
+/// A master list that does not name this master: it was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expelled {
-    /// The directory's generation.
+    /// The master list's generation.
     pub generation: u64,
     /// Its version.
     pub version: u64,
@@ -24,7 +24,7 @@ pub struct Expelled {
 pub(super) struct Membership {
     expelled: OnceLock<Expelled>,
     under_way: AtomicUsize,
-    /// What the newest directory says of this master; asked too often to open the directory each time.
+    /// What the newest master list says of this master; asked too often to open the master list each time.
     draining: AtomicBool,
     /// The number of the state secret in force that this master holds, plus one; 0 for none.
     secret: AtomicU64,
@@ -52,22 +52,22 @@ impl Truth {
         self.0.membership.under_way.load(Ordering::Relaxed)
     }
 
-    /// The directory that took this master out, once it has heard of it.
+    /// The master list that took this master out, once it has heard of it.
     pub fn expelled(&self) -> Option<Expelled> {
         self.0.membership.expelled.get().copied()
     }
 
-    /// Takes a directory in that `ca` signed and another master showed instead of an answer: that one no longer takes this master
-    /// for a member. If the directory is at least as new as the one applied here and does not name this master, it was removed.
+    /// Takes a master list in that `ca` signed and another master showed instead of an answer: that one no longer takes this master
+    /// for a member. If the master list is at least as new as the one applied here and does not name this master, it was removed.
     ///
     /// What is applied here does not say so by itself: until the group has let this master go, its vote may be what the change
     /// needs.
-    pub fn handle_shown(&self, signed: &Signed<Directory>, credentials: &Credentials) {
-        let (Ok(shown), Ok(given)) = (signed.verify(&credentials.ca), credentials.directory.verify(&credentials.ca))
+    pub fn handle_shown(&self, signed: &Signed<MasterList>, credentials: &Credentials) {
+        let (Ok(shown), Ok(given)) = (signed.verify(&credentials.ca), credentials.master_list.verify(&credentials.ca))
         else {
-            return tracing::warn!("a directory of masters was shown that the cluster's CA did not sign");
+            return tracing::warn!("a master list was shown that the cluster's CA did not sign");
         };
-        let held = self.tables().directory().and_then(|held| held.peek().ok());
+        let held = self.tables().master_list().and_then(|held| held.peek().ok());
         // A follower that has not caught up shows one from before this master joined.
         let is_new = !given.replaces(&shown) && held.is_none_or(|held| !held.replaces(&shown));
         if is_new && shown.master(self.id()).is_none() {
@@ -82,8 +82,8 @@ impl Truth {
         self.status().members.iter().filter(|member| member.id != self.id()).filter_map(|member| member.last_log).max()
     }
 
-    /// Takes the newest directory in.
-    pub fn handle_directory(&self, newest: &Directory) {
+    /// Takes the newest master list in.
+    pub fn handle_master_list(&self, newest: &MasterList) {
         let draining = newest.master(self.id()).is_some_and(|own| own.state == MasterState::Draining);
         self.0.membership.draining.store(draining, Ordering::Relaxed);
     }
@@ -100,7 +100,7 @@ impl Truth {
 
     /// Which part of the group this master is to take.
     pub fn wanted_role(&self) -> Option<Role> {
-        Some(self.tables().directory()?.peek().ok()?.master(self.id())?.role)
+        Some(self.tables().master_list()?.peek().ok()?.master(self.id())?.role)
     }
 
     /// Whether this master gives its minions away.

@@ -255,9 +255,9 @@ impl Presence {
     }
 
     fn learn_peers(&self) {
-        let signed = self.shared.replica.tables().directory();
-        let Some(directory) = signed.and_then(|signed| signed.peek().ok()) else { return };
-        let serving = directory.masters.iter().filter(|master| master.state != MasterState::Joining);
+        let signed = self.shared.replica.tables().master_list();
+        let Some(master_list) = signed.and_then(|signed| signed.peek().ok()) else { return };
+        let serving = master_list.masters.iter().filter(|master| master.state != MasterState::Joining);
         let masters = serving.map(|master| master.id).collect();
         let now = self.now();
         self.shared.table.lock().set_peers(&masters, now);

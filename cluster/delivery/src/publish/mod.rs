@@ -1,4 +1,4 @@
-//! Brings what the truth decides to the minions attached here: jobs, revocations, directories, keepalives.
+//! Brings what the truth decides to the minions attached here: jobs, revocations, master lists, keepalives.
 //!
 //! ```text
 //!   applied entries ─▶ JobOpened  ─▶ one sealed frame to all, or an offer down each targeted session
@@ -196,8 +196,8 @@ impl Publishing {
                 Effect::Settled { jid, ordinal, .. } => self.ledger.settle(*jid, *ordinal, now),
                 Effect::JobDone { jid } => self.ledger.close(*jid),
                 Effect::Key { record, deleted } => self.handle_key(record, *deleted),
-                Effect::Directory { directory } => {
-                    let message = Arc::new(ToMinion::Directory(directory.clone()));
+                Effect::MasterList { master_list } => {
+                    let message = Arc::new(ToMinion::MasterList(master_list.clone()));
                     // Standby sessions too: the minion's primary master may be the one that was removed.
                     for send_queue in self.sessions.roster().everyone() {
                         send_queue.push(Arc::clone(&message));
@@ -445,8 +445,8 @@ impl Publishing {
     fn current_keepalive(&self, sequence: u64) -> Option<Keepalive> {
         let state = self.replica.tables();
         let cluster = state.cluster()?;
-        let held = state.directory().and_then(|signed| signed.peek().ok());
-        let directory = held.map_or((0, 0), |held| (held.generation, held.version));
+        let held = state.master_list().and_then(|signed| signed.peek().ok());
+        let master_list = held.map_or((0, 0), |held| (held.generation, held.version));
         let window = self.sessions.reconnect_window();
         let window_ms = cast::millis(window);
 
@@ -455,7 +455,7 @@ impl Publishing {
             sequence,
             newest_job: self.newest_job,
             time: self.replica.now(),
-            directory,
+            master_list,
             quorum: self.quorum,
             reconnect_window_ms: window_ms,
             next_ms: cast::millis(self.keepalive_interval()),

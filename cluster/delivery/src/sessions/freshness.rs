@@ -1,4 +1,4 @@
-//! Proves to minions which directory of masters is the newest: a majority signs once for a whole batch of requests.
+//! Proves to minions which master list is the newest: a majority signs once for a whole batch of requests.
 
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
@@ -31,7 +31,7 @@ impl Prover {
         (Self(asks), answer_all(replica, waiting))
     }
 
-    /// Which directory is the newest, once a majority says so. `None` if this master is stopping.
+    /// Which master list is the newest, once a majority says so. `None` if this master is stopping.
     pub(crate) async fn prove(&self, nonce: Nonce) -> Option<FreshnessProof> {
         let (answer, answered) = oneshot::channel();
         self.0.send((nonce, answer)).await.ok()?;
@@ -81,11 +81,11 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
 }
 
 async fn sign(replica: &dyn Replica, tree: &NonceTree) -> Result<Signed<Newest>, String> {
-    let directory = replica.tables().directory().ok_or("there is no cluster yet")?;
-    let directory = directory.peek().map_err(|error| error.to_string())?;
-    let (cluster, directory) = (directory.cluster, (directory.generation, directory.version));
+    let master_list = replica.tables().master_list().ok_or("there is no cluster yet")?;
+    let master_list = master_list.peek().map_err(|error| error.to_string())?;
+    let (cluster, master_list) = (master_list.cluster, (master_list.generation, master_list.version));
     let age_seconds_max = replica.tables().settings().auth_max_stale_seconds;
-    let newest = Newest { cluster, directory, nonces: tree.root(), age_seconds_max };
+    let newest = Newest { cluster, master_list, nonces: tree.root(), age_seconds_max };
     let signature = replica.sign(&Signable::Newest(newest.clone())).await.map_err(|error| error.to_string())?;
     Ok(Signed::with(&newest, signature))
 }

@@ -66,7 +66,7 @@ pub struct Limits {
     attaches: Buckets<PublicKey>,
 }
 
-/// What a question for the newest directory costs a session, in units of its share: other masters work for it.
+/// What a question for the newest master list costs a session, in units of its share: other masters work for it.
 pub const PROOF_COST: u32 = 16;
 
 impl Limits {

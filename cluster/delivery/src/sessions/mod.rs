@@ -8,7 +8,7 @@
 //! ```
 //!
 //! * [`queue`] defers minions when too many attach at once: [`slots`] says until when, [`pace`] how many may attach per second.
-//! * [`freshness`] proves to minions that start which directory of masters is the newest.
+//! * [`freshness`] proves to minions that start which master list is the newest.
 //! * [`session`] is one session: a reader that decides and a [`writer`] that drains a bounded queue.
 //! * [`clones`] notices two agents under one key.
 //! * [`standby`] sessions wait until their minion's own master is gone: [`promote`] tells them, [`moves`] counts who came.
@@ -190,7 +190,7 @@ pub struct Shared {
     pub(crate) moves: moves::Moves,
     /// Whether minions of a dead master change over to this one.
     pub(crate) failover_priority: failover_priority::FailoverPriority,
-    /// Proves to minions which directory is the newest.
+    /// Proves to minions which master list is the newest.
     prover: freshness::Prover,
     startups: states::Startups,
     /// Whom an operator lately wanted elsewhere.
@@ -384,10 +384,10 @@ impl Shared {
         }
     }
 
-    /// This master's own address for its fan-out: as the directory says, which is what the operator named.
+    /// This master's own address for its fan-out: as the master list says, which is what the operator named.
     fn fanout_address(&self) -> Address {
-        let directory = self.replica.tables().directory().and_then(|signed| signed.peek().ok());
-        let own = directory.as_ref().and_then(|directory| directory.master(self.replica.id()));
+        let master_list = self.replica.tables().master_list().and_then(|signed| signed.peek().ok());
+        let own = master_list.as_ref().and_then(|master_list| master_list.master(self.replica.id()));
         own.map_or_else(|| self.publisher.lock().address(), |master| master.endpoints.fanout.clone())
     }
 

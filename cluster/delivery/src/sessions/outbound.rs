@@ -30,7 +30,7 @@ impl Outbound {
     pub fn weight(&self) -> usize {
         let body = match &*self.message {
             ToMinion::Offer(offer) => offer.job.encoded_len(),
-            ToMinion::Directory(directory) => directory.encoded_len(),
+            ToMinion::MasterList(master_list) => master_list.encoded_len(),
             ToMinion::Reply {
                 result: Ok(Answer::Mine(_) | Answer::Pillar(_) | Answer::Plan(_) | Answer::Files(_) | Answer::Slot(_)),
                 ..

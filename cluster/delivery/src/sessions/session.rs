@@ -176,7 +176,7 @@ struct Who {
 enum Done {
     /// A call was answered, or its deadline passed.
     Called,
-    /// The minion knows which directory is the newest.
+    /// The minion knows which master list is the newest.
     Proved,
     /// The truth was told of a clone, or could not be.
     ReportedClone,
@@ -206,7 +206,7 @@ struct Reader<'a> {
     left: Option<MasterId>,
     /// Whether a seat is being prepared, or was given.
     seating: bool,
-    /// Whether a majority is being asked which directory is the newest.
+    /// Whether a majority is being asked which master list is the newest.
     proving: bool,
     /// Whether the minion has had its one attempt to enrol.
     enrolled: bool,
@@ -460,7 +460,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Has a majority of the masters say which directory is the newest, and passes it on with that directory.
+    /// Has a majority of the masters say which master list is the newest, and passes it on with that master list.
     fn prove(&mut self, nonce: Nonce) {
         if std::mem::replace(&mut self.proving, true) {
             return;
@@ -468,7 +468,7 @@ impl Reader<'_> {
         let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
         let prove = async move {
             if let Some(proof) = shared.prover.prove(nonce).await {
-                tell_directory(&shared, &who);
+                tell_master_list(&shared, &who);
                 who.send_queue.push(Arc::new(ToMinion::Newest(proof)));
             }
             Done::Proved
@@ -636,7 +636,7 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
         round_trip_us: None,
         agent: AgentReport::default(),
     });
-    tell_directory(shared, who);
+    tell_master_list(shared, who);
     let address = shared.fanout_address();
     let key = shared.publisher.lock().key();
     if who.attach.credit {
@@ -670,11 +670,11 @@ async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Res
     held()?.map(|facts| facts.enrolled).ok_or(CallError::Unknown)
 }
 
-/// Sends the directory if the minion's is older.
-fn tell_directory(shared: &Shared, who: &Who) {
-    let Some(held) = shared.replica.tables().directory() else { return };
-    let Ok(directory) = held.peek() else { return };
-    if who.attach.directory.is_none_or(|minions| minions < (directory.generation, directory.version)) {
-        who.send_queue.push(Arc::new(ToMinion::Directory(held)));
+/// Sends the master list if the minion's is older.
+fn tell_master_list(shared: &Shared, who: &Who) {
+    let Some(held) = shared.replica.tables().master_list() else { return };
+    let Ok(master_list) = held.peek() else { return };
+    if who.attach.master_list.is_none_or(|minions| minions < (master_list.generation, master_list.version)) {
+        who.send_queue.push(Arc::new(ToMinion::MasterList(held)));
     }
 }

@@ -195,10 +195,10 @@ impl Jobs {
             submit.subset.map_or_else(|| targets.clone(), |number| batch::subset(&targets, number, request));
         // Every minion gets the whole of it: a fleet that is one run of numbers takes some bytes instead of eight thousand.
         targets.optimize();
-        let Some(directory) = state.directory().and_then(|signed| signed.peek().ok()) else {
+        let Some(master_list) = state.master_list().and_then(|signed| signed.peek().ok()) else {
             return Err(ApiError::new(ApiErrorCode::NoQuorum, "this master has not caught up with its cluster yet"));
         };
-        if directory.master(self.replica.id()).is_none() {
+        if master_list.master(self.replica.id()).is_none() {
             let message = "this master was removed from its cluster: ask another one; nothing was written";
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
@@ -207,7 +207,7 @@ impl Jobs {
         let revisions = planned.map(|plan| plan.revisions);
         let mut job = Job {
             cluster: self.cluster,
-            generation: directory.generation,
+            generation: master_list.generation,
             jid: JobId::mint(LogicalTime::ZERO, 0),
             master: self.replica.id(),
             nested: call.nested(),

@@ -19,7 +19,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::event::Event;
 use saltern_wire::job::{Job, OutcomeKind, ReturnRecord};
 use saltern_wire::key::{KeyRecord, KeyState};
-use saltern_wire::master::{Directory, MasterRecord};
+use saltern_wire::master::{MasterList, MasterRecord};
 use saltern_wire::batch::EndReason;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Revision, Value};
 use serde_json::json;
@@ -177,8 +177,8 @@ async fn next_quarantined(told: &mut Option<broadcast::Receiver<(MasterId, Strin
 
 /// The event of a master that quarantined itself, as this master was told.
 fn of_quarantined(master: MasterId, cause: &str, state: &Tables, time: LogicalTime) -> Option<Event> {
-    let directory = state.directory()?.peek().ok()?;
-    let name = &directory.master(master)?.name;
+    let master_list = state.master_list()?.peek().ok()?;
+    let name = &master_list.master(master)?.name;
     let data = json!({ "id": master, "name": name, "quarantined": cause, "_stamp": time });
     Some(Event { tag: format!("salt/master/{name}"), revision: Revision(0), position: 0, time, data })
 }
@@ -222,8 +222,8 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
             Effect::Mine { minion, functions } => {
                 event(format!("salt/mine/{minion}"), json!({ "id": minion, "functions": functions }));
             }
-            Effect::Directory { directory } => {
-                for (tag, data) in directory_data(directory) {
+            Effect::MasterList { master_list } => {
+                for (tag, data) in master_list_data(master_list) {
                     event(tag, data);
                 }
             }
@@ -334,15 +334,15 @@ fn batch_data(jid: JobId, ordinals: &RoaringBitmap, state: &Tables) -> Value {
     })
 }
 
-fn directory_data(directory: &Signed<Directory>) -> Vec<(String, Value)> {
-    let Ok(directory) = directory.peek() else { return Vec::new() };
-    let version = (directory.generation, directory.version);
+fn master_list_data(master_list: &Signed<MasterList>) -> Vec<(String, Value)> {
+    let Ok(master_list) = master_list.peek() else { return Vec::new() };
+    let version = (master_list.generation, master_list.version);
     let data = |master: &MasterRecord| {
         let data = json!({ "id": master.id, "name": master.name, "state": master.state, "region": master.region,
-            "zone": master.zone, "directory": version });
+            "zone": master.zone, "master_list": version });
         (format!("salt/master/{}", master.name), data)
     };
-    directory.masters.iter().map(data).collect()
+    master_list.masters.iter().map(data).collect()
 }
 
 #[cfg(test)]

@@ -4,14 +4,14 @@
 //! that reason is told once. A minion's return is told once; that it is missing at most once, and never after its return.
 
 use crate::presence::Presence;
-use crate::watch::view::{directory_of, missing, return_view};
+use crate::watch::view::{master_list_of, missing, return_view};
 use futures::Stream;
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
 use saltern_store::{AppliedEntry, StoreError};
 use saltern_wire::api::JobEvent;
 use saltern_wire::job::{Progress, ReturnRecord};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, Revision};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -38,7 +38,7 @@ struct Follower {
     presence: Presence,
     jid: JobId,
     opened: LogicalTime,
-    directory: Option<Directory>,
+    master_list: Option<MasterList>,
     effects: broadcast::Receiver<Arc<AppliedEntry>>,
     names: BTreeMap<Ordinal, MinionId>,
     told: BTreeMap<Ordinal, Sent>,
@@ -58,7 +58,7 @@ pub fn follow(
         presence,
         jid,
         opened: LogicalTime::ZERO,
-        directory: None,
+        master_list: None,
         effects,
         names: BTreeMap::new(),
         told: BTreeMap::new(),
@@ -79,7 +79,7 @@ impl Follower {
                 Some(Telling::Event(event)) => return Some(event),
                 Some(Telling::Recorded(ordinal)) => match self.replica.tables().return_of(&self.jid, ordinal) {
                     Ok(Some(record)) => {
-                        let view = return_view(&record, self.directory.as_ref());
+                        let view = return_view(&record, self.master_list.as_ref());
                         return Some(JobEvent::Return { minion: record.minion, view });
                     }
                     // Purged meanwhile, with its job.
@@ -119,7 +119,7 @@ impl Follower {
         // Read first: whatever is recorded once the job is done is in the answers read after it.
         let Some(held) = state.job(&self.jid)? else { return Ok(false) };
         self.opened = held.opened;
-        self.directory = directory_of(&state);
+        self.master_list = master_list_of(&state);
         let standing = state.progress(&self.jid)?;
         for (ordinal, minion, progress) in standing {
             let recorded = matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
@@ -159,7 +159,7 @@ impl Follower {
                 | Effect::JobAccepted { .. }
                 | Effect::Facts { .. }
                 | Effect::Mine { .. }
-                | Effect::Directory { .. }
+                | Effect::MasterList { .. }
                 | Effect::Files { .. }
                 | Effect::Settings { .. } => {}
             }
@@ -169,7 +169,7 @@ impl Follower {
 
     fn handle_return(&mut self, record: &ReturnRecord) {
         if self.told.insert(record.ordinal, Sent::Returned) != Some(Sent::Returned) {
-            let view = return_view(record, self.directory.as_ref());
+            let view = return_view(record, self.master_list.as_ref());
             self.queue.push_back(Telling::Event(JobEvent::Return { minion: record.minion.clone(), view }));
         }
     }

@@ -8,7 +8,7 @@ use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{JobHistory, Presence as Presentness, HistoryStepKind, HistoryStep};
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::batch::TURN_CLOSES_MS;
 use saltern_wire::{JobId, LogicalTime, MinionId, Revision};
 
@@ -57,13 +57,13 @@ pub struct Known {
 pub fn known(
     state: &Tables,
     whereabouts: Whereabouts,
-    directory: Option<&Directory>,
+    master_list: Option<&MasterList>,
     jid: JobId,
     minion: &MinionId,
 ) -> Result<Option<Known>, StoreError> {
     let Some(ordinal) = state.ordinal_of(minion) else { return Ok(None) };
     let (Some(job), Some(progress)) = (state.job(&jid)?, state.progress_of(&jid, ordinal)?) else { return Ok(None) };
-    let name = |id| super::view::master_name(id, directory);
+    let name = |id| super::view::master_name(id, master_list);
     let answer = state.return_of(&jid, ordinal)?.map(|record| {
         let via = name(record.via);
         (record, via)

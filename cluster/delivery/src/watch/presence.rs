@@ -28,8 +28,8 @@ const STARTS_MAX: usize = 100;
 
 /// The events of a change of presence.
 pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> Vec<Event> {
-    let directory = state.directory().and_then(|signed| signed.peek().ok());
-    let name = |master| master_name(directory.as_ref(), master);
+    let master_list = state.master_list().and_then(|signed| signed.peek().ok());
+    let name = |master| master_name(master_list.as_ref(), master);
     let event = |tag: &str, data: Value| Event { tag: tag.to_owned(), revision: Revision(0), position: 0, time, data };
     let mut events = Vec::new();
     // Salt's event does not report moves.

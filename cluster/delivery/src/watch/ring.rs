@@ -161,7 +161,7 @@ fn is_told(effect: &Effect) -> bool {
         | Effect::JobDone { .. }
         | Effect::Facts { .. }
         | Effect::Mine { .. }
-        | Effect::Directory { .. }
+        | Effect::MasterList { .. }
         | Effect::Files { .. }
         | Effect::Settings { .. }
         | Effect::Replaced => true,
@@ -174,7 +174,7 @@ fn weigh(effect: &Effect) -> usize {
         Effect::JobOpened { job, .. } => job.len(),
         Effect::Returned { record } => weigh_value(&record.outcome.value),
         Effect::JobAccepted { accepted } => accepted.len() * 24,
-        Effect::Directory { directory } => directory.len(),
+        Effect::MasterList { master_list } => master_list.len(),
         Effect::Released { ordinals, .. } => ordinals.serialized_size(),
         Effect::Mine { functions, .. } => functions.iter().map(String::len).sum(),
         Effect::Key { .. }

@@ -8,7 +8,7 @@ use saltern_wire::api::{JobState, JobSummary, JobView, Missing, Presence as Pres
 use saltern_wire::cast;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::key::CLONED;
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -56,10 +56,10 @@ pub fn job_view(
     wanted: &Returns,
 ) -> Result<Option<JobView>, ViewError> {
     let Some(held) = state.job(&jid)? else { return Ok(None) };
-    let directory = directory_of(state);
+    let master_list = master_list_of(state);
     // Before the returns: a minion that answers in between is then found in both, never in neither.
     let progress = state.progress(&jid)?;
-    let (returns, next) = read_returns(state, jid, wanted, directory.as_ref())?;
+    let (returns, next) = read_returns(state, jid, wanted, master_list.as_ref())?;
     let mut minions = Vec::new();
     let mut absent = Vec::new();
     for (_, minion, progress) in progress {
@@ -82,7 +82,7 @@ pub fn job_view(
         batch: held.batch,
         job: held.job,
     });
-    let master = master_name(summary.1, directory.as_ref());
+    let master = master_name(summary.1, master_list.as_ref());
     let coverage = Some(presence.coverage().into());
     Ok(Some(JobView { summary: summary.0, master, minions, returns, missing: absent, unmatched, next, coverage }))
 }
@@ -92,13 +92,13 @@ fn read_returns(
     state: &Tables,
     jid: JobId,
     wanted: &Returns,
-    directory: Option<&Directory>,
+    master_list: Option<&MasterList>,
 ) -> Result<(BTreeMap<MinionId, ReturnView>, Option<Ordinal>), ViewError> {
     let (mut returns, mut bytes) = (BTreeMap::new(), 0);
     let mut after = if let Returns::After(ordinal) = wanted { Some(*ordinal) } else { None };
     while let Some(record) = state.returns_after(&jid, after, 1)?.pop() {
         after = Some(record.ordinal);
-        let mut view = return_view(&record, directory);
+        let mut view = return_view(&record, master_list);
         let text = record.outcome.value.as_str().map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
         bytes += text.len();
         if matches!(wanted, Returns::Shortened(except) if except.as_ref() != Some(&record.minion))
@@ -135,9 +135,9 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
     (summary, job.master)
 }
 
-/// The directory in place, opened; `None` before the cluster was bootstrapped.
-pub fn directory_of(state: &Tables) -> Option<Directory> {
-    state.directory().and_then(|signed| signed.peek().ok())
+/// The master list in place, opened; `None` before the cluster was bootstrapped.
+pub fn master_list_of(state: &Tables) -> Option<MasterList> {
+    state.master_list().and_then(|signed| signed.peek().ok())
 }
 
 /// Why a minion that stands at `progress` has not answered, in a sentence.
@@ -169,14 +169,14 @@ pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
 }
 
 /// A return as people see it.
-pub fn return_view(record: &ReturnRecord, directory: Option<&Directory>) -> ReturnView {
+pub fn return_view(record: &ReturnRecord, master_list: Option<&MasterList>) -> ReturnView {
     let Outcome { kind, success, retcode, value, duration_ms } = record.outcome.clone();
     let state = match kind {
         OutcomeKind::Interrupted => Progress::Interrupted,
         OutcomeKind::Finished if success => Progress::Returned,
         OutcomeKind::Finished | OutcomeKind::Refused => Progress::Failed,
     };
-    ReturnView { value, retcode, success, state, master: master_name(record.via, directory), duration_ms }
+    ReturnView { value, retcode, success, state, master: master_name(record.via, master_list), duration_ms }
 }
 
 /// A minion that has not answered the job opened at `opened`, as people see it.
@@ -224,9 +224,9 @@ fn activity(progress: Progress, whereabouts: &Whereabouts, jid: JobId) -> Option
     }
 }
 
-/// A master's name, or its number if the directory no longer has it.
-pub fn master_name(id: MasterId, directory: Option<&Directory>) -> String {
-    let record = directory.and_then(|directory| directory.master(id));
+/// A master's name, or its number if the master list no longer has it.
+pub fn master_name(id: MasterId, master_list: Option<&MasterList>) -> String {
+    let record = master_list.and_then(|master_list| master_list.master(id));
     record.map_or_else(|| format!("master-{id}"), |master| master.name.clone())
 }
 

@@ -51,21 +51,21 @@ pub fn write(
 ) -> Result<Written, ArchiveWriteError> {
     let (machine, revisions) = (files.truth().group().machine(), Export::begin(files));
     let export = machine.snapshots().export(machine.tables())?;
-    let signed = export.directory().ok_or(ArchiveWriteError::NotBootstrapped)?;
-    let directory = signed.verify(&credentials.ca).map_err(|error| StoreError::Corrupt {
-        what: "the directory of masters in the tables".into(),
+    let signed = export.master_list().ok_or(ArchiveWriteError::NotBootstrapped)?;
+    let master_list = signed.verify(&credentials.ca).map_err(|error| StoreError::Corrupt {
+        what: "the master list in the tables".into(),
         cause: error.to_string(),
     })?;
     let head = ArchiveHead {
         format: FORMAT,
         version: env!("CARGO_PKG_VERSION").into(),
-        cluster: directory.cluster,
-        generation: directory.generation,
+        cluster: master_list.cluster,
+        generation: master_list.generation,
         ca: credentials.ca,
         revision: export.revision(),
         time: export.time(),
         by: credentials.master,
-        members: directory.masters.iter().map(member).collect(),
+        members: master_list.masters.iter().map(member).collect(),
     };
     let mut bytes = 0;
     let mut pass = |piece: Vec<u8>| {

@@ -263,7 +263,7 @@ fn new_cluster(
 ) -> Result<NewCluster, RestoreError> {
     let cluster = ClusterId::from_bytes(draw(entropy));
     let unreadable = |cause: String| RestoreError::Unreadable { path: request.archive.clone(), cause };
-    let held = state.directory().ok_or_else(|| unreadable("it holds no directory of masters".into()))?;
+    let held = state.master_list().ok_or_else(|| unreadable("it holds no master list".into()))?;
     let held = held.verify(&archive.head.ca).map_err(|error| unreadable(error.to_string()))?.into_inner();
     let mut succeeds = vec![archive.head.cluster];
     for further in request.succeeds.iter().chain(&held.succeeds) {

@@ -8,13 +8,13 @@
 //!
 //! **Invariants.** Only a joiner that signed with the key it names is given anything: names, keys and addresses are
 //! public. The truth decides whether a token is good, and gives out the id, before anything is signed. Every step is harmless to
-//! repeat: the same key gets the same id under the same token, and a directory that names the joiner already is left alone.
+//! repeat: the same key gets the same id under the same token, and a master list that names the joiner already is left alone.
 //!
 //! **It refuses** to change anything about a master that serves.
 
 use super::init::WEIGHT_ORDINARY;
 use super::token;
-use crate::directory::{PlaceError, place, settle};
+use crate::master_list::{PlaceError, place, settle};
 use saltern_config::{Host, Name};
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::signer::{CaError, Signable, certificate_of};
@@ -29,13 +29,13 @@ use saltern_wire::api::{
 };
 use saltern_wire::crypto::{SignatureError, Signed};
 use saltern_wire::limits::MASTERS_MAX;
-use saltern_wire::master::{Directory, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{MasterList, Endpoints, MasterRecord, MasterState};
 use saltern_wire::{MasterId, RequestId, Revision};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// Directories that one join builds before it gives up: each one lost to another change of the directory meanwhile.
-const DIRECTORY_ATTEMPTS: u32 = 16;
+/// Directories that one join builds before it gives up: each one lost to another change of the master list meanwhile.
+const MASTER_LIST_ATTEMPTS: u32 = 16;
 
 /// Longest life of a join token, in milliseconds: seven days.
 pub const TOKEN_TTL_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
@@ -55,7 +55,7 @@ pub async fn create_token(
         let message = format!("a token cannot live for {} ms: use 1 to {TOKEN_TTL_MS_MAX}", request.ttl_ms);
         return Err(ApiError::new(ApiErrorCode::Invalid, message));
     }
-    let directory = directory(replica)?;
+    let master_list = master_list(replica)?;
     let state_secret = state_secret(replica, credentials)?;
     let secret = token::secret(&state_secret, name);
     let command =
@@ -69,7 +69,7 @@ pub async fn create_token(
             "the token that this request made has ended, because the state secret was changed: draw a new one";
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
-    let addresses = directory.masters.iter().map(|master| master.endpoints.api.clone()).collect();
+    let addresses = master_list.masters.iter().map(|master| master.endpoints.api.clone()).collect();
     let token = token::write(&JoinToken { addresses, ca_fingerprint: credentials.ca_fingerprint(), secret });
     Ok((JoinTokenView { token, expires }, committed.revision))
 }
@@ -112,8 +112,8 @@ pub fn examine_rejoin<'a>(
     let again = |joined: &JoinedMaster| {
         joined.replaces == Some(gone) && joined.public_key == joiner.public_key && !joined.serves()
     };
-    if directory(replica)?.master(gone).is_none() && !replica.tables().masters()?.iter().any(again) {
-        let message = format!("the master {gone} is not in the directory (any more): join again with a token");
+    if master_list(replica)?.master(gone).is_none() && !replica.tables().masters()?.iter().any(again) {
+        let message = format!("the master {gone} is not in the master list (any more): join again with a token");
         return Err(ApiError::new(ApiErrorCode::Denied, message));
     }
     Ok(Applicant { joiner, right: Right::Was(gone) })
@@ -125,7 +125,7 @@ fn forged(joiner: &Joiner, error: &SignatureError) -> ApiError {
     ApiError::new(ApiErrorCode::Denied, message)
 }
 
-/// Makes a master of an applicant: an id, certificates, a place in the directory, the state secret. Asked again, it gives the
+/// Makes a master of an applicant: an id, certificates, a place in the master list, the state secret. Asked again, it gives the
 /// same until that master serves.
 pub async fn issue(
     replica: &dyn Replica,
@@ -151,7 +151,7 @@ pub async fn issue(
     Ok(granted)
 }
 
-/// Certifies the newcomer under the id that the truth gave it, and puts it into the directory.
+/// Certifies the newcomer under the id that the truth gave it, and puts it into the master list.
 async fn admit(
     replica: &dyn Replica,
     credentials: &Credentials,
@@ -176,7 +176,7 @@ async fn admit(
         public_key: newcomer.public_key,
         role: saltern_wire::master::Role::Voter,
     };
-    let (directory, revision) = enter(replica, record, gone, joined).await?;
+    let (master_list, revision) = enter(replica, record, gone, joined).await?;
     let signature = replica.sign(&Signable::Tls(master)).await?;
     let (public_key, endpoints) = (&newcomer.public_key, &newcomer.endpoints);
     let bearer = Bearer { cluster: credentials.cluster, master, public_key, endpoints };
@@ -185,8 +185,8 @@ async fn admit(
 
     // Signing takes time, and the joiner may have been removed meanwhile. It must not get the secret that followed.
     let secret = state_secret(replica, credentials)?;
-    if signed_directory(replica)?.1.master(master).is_none() {
-        let message = format!("the master {master} left the directory meanwhile: join again with a token");
+    if signed_master_list(replica)?.1.master(master).is_none() {
+        let message = format!("the master {master} left the master list meanwhile: join again with a token");
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 
@@ -199,7 +199,7 @@ async fn admit(
         tls_certificate_pem: tls,
         certificate,
         state_secret: hex::encode(secret.as_slice()),
-        directory,
+        master_list,
         level: replica.tables().level(),
     };
     Ok((grant, revision))
@@ -245,17 +245,17 @@ async fn require_token(replica: &dyn Replica, secret_hash: &[u8; 32], joiner: &J
     Err(ApiError::new(ApiErrorCode::Denied, message))
 }
 
-/// Puts `record` into the directory, in the place of the master `gone` if there is one, unless it is there already.
+/// Puts `record` into the master list, in the place of the master `gone` if there is one, unless it is there already.
 async fn enter(
     replica: &dyn Replica,
     mut record: MasterRecord,
     gone: Option<MasterId>,
     joined: Revision,
-) -> Result<(Signed<Directory>, Revision), ApiError> {
-    for _ in 0..DIRECTORY_ATTEMPTS {
+) -> Result<(Signed<MasterList>, Revision), ApiError> {
+    for _ in 0..MASTER_LIST_ATTEMPTS {
         // Another one that was decided on goes first.
         settle(replica).await?;
-        let (in_place, mut next) = signed_directory(replica)?;
+        let (in_place, mut next) = signed_master_list(replica)?;
         if let Some(held) = next.masters.iter_mut().find(|held| held.id == record.id) {
             if held.state != MasterState::Joining || held.public_key != record.public_key {
                 let message = format!("the master {} ({}) serves: a join changes nothing about it", held.name, held.id);
@@ -269,7 +269,7 @@ async fn enter(
         } else {
             if let Some(gone) = gone {
                 let Some(gone) = next.retire(gone) else {
-                    let message = format!("the master {gone} left the directory meanwhile: join again with a token");
+                    let message = format!("the master {gone} left the master list meanwhile: join again with a token");
                     return Err(ApiError::new(ApiErrorCode::Conflict, message));
                 };
                 (record.weight, record.role) = (gone.weight, gone.role);
@@ -290,7 +290,7 @@ async fn enter(
             Err(error) => return Err(error.into()),
         }
     }
-    Err(ApiError::new(ApiErrorCode::Busy, "the directory of masters keeps changing: try again with the same token"))
+    Err(ApiError::new(ApiErrorCode::Busy, "the master list keeps changing: try again with the same token"))
 }
 
 /// Whether what a joiner says of itself makes sense at all; the truth decides the rest.
@@ -315,17 +315,17 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The newest directory, as it is signed and as it reads.
-fn signed_directory(replica: &dyn Replica) -> Result<(Signed<Directory>, Directory), ApiError> {
-    let signed = replica.tables().directory().ok_or_else(not_bootstrapped)?;
-    let malformed = |error| ApiError::new(ApiErrorCode::Internal, format!("the directory: {error}"));
+/// The newest master list, as it is signed and as it reads.
+fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, MasterList), ApiError> {
+    let signed = replica.tables().master_list().ok_or_else(not_bootstrapped)?;
+    let malformed = |error| ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}"));
     let read = signed.peek().map_err(malformed)?;
     Ok((signed, read))
 }
 
-/// The newest directory.
-fn directory(replica: &dyn Replica) -> Result<Directory, ApiError> {
-    signed_directory(replica).map(|(_, directory)| directory)
+/// The newest master list.
+fn master_list(replica: &dyn Replica) -> Result<MasterList, ApiError> {
+    signed_master_list(replica).map(|(_, master_list)| master_list)
 }
 
 /// The state secret in force.

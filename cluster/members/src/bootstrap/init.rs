@@ -8,7 +8,7 @@ use saltern_consensus::pki::{Authority, Credentials, certificate_from_pem};
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
-use saltern_wire::master::{Directory, MasterRecord, MasterState};
+use saltern_wire::master::{MasterList, MasterRecord, MasterState};
 use saltern_wire::{ClusterId, LogicalTime, MasterId, RequestId};
 use std::fmt;
 use std::path::PathBuf;
@@ -89,7 +89,7 @@ pub fn init(
         public_key,
         role: saltern_wire::master::Role::Voter,
     };
-    let directory = authority.sign_directory(&Directory {
+    let master_list = authority.sign_master_list(&MasterList {
         cluster,
         generation: GENERATION_FIRST,
         version: 1,
@@ -104,7 +104,7 @@ pub fn init(
         ca: authority.public_key(),
         secret_check: check_of(&state_secret, entropy),
         ca_certificate_pem: ca_certificate_pem.clone(),
-        directory: directory.clone(),
+        master_list: master_list.clone(),
         settings: Box::new(config.seeds.clone()),
         level: saltern_wire::level::LEVEL,
     };
@@ -132,7 +132,7 @@ pub fn init(
         ring: Keyring::new(&state_secret),
         shares: Keyring::of_shares(Some((SHARING_FIRST, authority.key()))),
         state_secret,
-        directory,
+        master_list,
     };
     super::prepare(disk, entropy, config, &credentials, Some(&proposal))?;
     Ok(Bootstrapped {

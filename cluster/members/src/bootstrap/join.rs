@@ -183,12 +183,12 @@ pub fn accept(
         ring: saltern_consensus::pki::ring::Keyring::new(&state_secret),
         shares: saltern_consensus::pki::ring::Keyring::of_shares(None),
         state_secret,
-        directory: grant.directory,
+        master_list: grant.master_list,
     };
     credentials.check().map_err(|(_, cause)| cause)?;
-    let directory = credentials.directory.verify(&credentials.ca).map_err(|error| error.to_string())?;
-    if directory.master(credentials.master).is_none() {
-        return Err("its directory does not name this machine".into());
+    let master_list = credentials.master_list.verify(&credentials.ca).map_err(|error| error.to_string())?;
+    if master_list.master(credentials.master).is_none() {
+        return Err("its master list does not name this machine".into());
     }
     Ok(credentials)
 }

@@ -20,7 +20,7 @@ use saltern_config::Config;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Granted, RejoinRequest, Request, Response};
 use saltern_consensus::mesh::tls::TlsMesh;
-use saltern_consensus::pki::credentials::{self, CredentialsError, DIRECTORY_FILE, MASTER_FILE};
+use saltern_consensus::pki::credentials::{self, CredentialsError, MASTER_LIST_FILE, MASTER_FILE};
 use saltern_consensus::pki::{Credentials, PkiError};
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine};
 use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant};
@@ -39,7 +39,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// What is moved aside, if it is there. The file `quarantine` follows last.
 /// Repositories stay: they are verified at the start, and may hold one of the two copies of a revision.
-const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", BOOTSTRAP_FILE, DIRECTORY_FILE];
+const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", BOOTSTRAP_FILE, MASTER_LIST_FILE];
 
 /// The fresh key, before there is a certificate for it.
 const FRESH_KEY_FILE: &str = "fresh.key";
@@ -71,9 +71,9 @@ pub enum RejoinError {
     /// TLS cannot be set up.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The directory of masters at hand is not valid.
-    #[error("the directory of masters in {folder} is not valid: {cause}")]
-    Directory {
+    /// The master list at hand is not valid.
+    #[error("the master list in {folder} is not valid: {cause}")]
+    MasterList {
         /// The data folder.
         folder: PathBuf,
         /// What is wrong.
@@ -81,7 +81,7 @@ pub enum RejoinError {
     },
     /// There is no other master to rejoin from.
     #[error(
-        "{name} is the only master that its directory names: there is no other copy to come back from. Restore a backup, or \
+        "{name} is the only master that its master list names: there is no other copy to come back from. Restore a backup, or \
          bootstrap a new cluster in another folder; {folder} stays as it is"
     )]
     Alone {
@@ -130,7 +130,7 @@ impl RejoinError {
             Self::Refused { failure, .. } => failure.code.exit_code(),
             Self::Grant { .. } | Self::Pki(_) => 70,
             Self::File { .. } => 74,
-            Self::Credentials(_) | Self::Bootstrap(_) | Self::Directory { .. } => 78,
+            Self::Credentials(_) | Self::Bootstrap(_) | Self::MasterList { .. } => 78,
         }
     }
 }
@@ -219,9 +219,9 @@ async fn obtain(
 ) -> Result<(Credentials, String), RejoinError> {
     let folder = &config.data_dir;
     let old = Credentials::load(disk, folder)?;
-    let invalid = |cause: String| RejoinError::Directory { folder: folder.clone(), cause };
-    let directory = old.directory.verify(&old.ca).map_err(|error| invalid(error.to_string()))?.into_inner();
-    let peers: Vec<&MasterRecord> = directory.masters.iter().filter(|master| master.id != old.master).collect();
+    let invalid = |cause: String| RejoinError::MasterList { folder: folder.clone(), cause };
+    let master_list = old.master_list.verify(&old.ca).map_err(|error| invalid(error.to_string()))?.into_inner();
+    let peers: Vec<&MasterRecord> = master_list.masters.iter().filter(|master| master.id != old.master).collect();
     if peers.is_empty() {
         return Err(RejoinError::Alone { name: old.name, folder: folder.clone() });
     }
@@ -238,11 +238,11 @@ async fn obtain(
     let mesh = Mesh::new(Arc::new(
         TlsMesh::of(&old)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
     ));
-    mesh.learn(&directory);
+    mesh.learn(&master_list);
     let (grant, by) = ask_all(&mesh, &peers, request).await?;
     let unusable = |cause: String| RejoinError::Grant { master: by.clone(), cause };
     let fresh = accept(config, identity, grant, old.ca.fingerprint()).map_err(unusable)?;
-    if fresh.cluster != old.cluster || directory.master(fresh.master).is_some() {
+    if fresh.cluster != old.cluster || master_list.master(fresh.master).is_some() {
         return Err(unusable(format!("master {} of cluster {}", fresh.master, fresh.cluster)));
     }
     fresh.store(disk, next)?;

@@ -80,7 +80,7 @@ impl Cleanup {
                 let (truth, presence) = (&self.truth, &self.presence);
                 let admin = MemberAdmin { truth, files: &self.files, presence, actor: Some(actor) };
                 let change = MemberChange::Undrain;
-                let request = MemberRequest { change, master: master.clone(), directory: None, dry_run: false };
+                let request = MemberRequest { change, master: master.clone(), master_list: None, dry_run: false };
                 admin.change(&request, left.name()).await.map(drop).map_err(|failure| failure.message)
             }
             Undo::Accept { minion, fingerprint } => {

@@ -8,7 +8,7 @@
 //! whichever request made it. Another change in between is a conflict that names both versions, and nothing is written.
 
 use super::plan::{Plan, Situation};
-use crate::directory::{self, PlaceError};
+use crate::master_list::{self, PlaceError};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::Truth;
 use saltern_delivery::presence::Presence;
@@ -18,7 +18,7 @@ use saltern_wire::access::Actor;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::cast;
-use saltern_wire::master::{Directory, Role};
+use saltern_wire::master::{MasterList, Role};
 use saltern_wire::{MasterId, RequestId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,21 +51,21 @@ impl MemberAdmin<'_> {
     /// Works a change out, and makes it unless only the plan was asked for.
     pub async fn change(&self, request: &MemberRequest, name: RequestId) -> Result<MemberAnswer, ApiError> {
         self.truth.confirm(CONFIRM_WITHIN).await?;
-        let directory = self.directory()?;
-        let plan = self.plan(&directory, request).await?;
+        let master_list = self.master_list()?;
+        let plan = self.plan(&master_list, request).await?;
         if request.dry_run {
-            let waits_for = self.waits_for(&plan, &directory);
+            let waits_for = self.waits_for(&plan, &master_list);
             return Ok(MemberAnswer { complete: waits_for.is_none(), waits_for, plan: plan.view });
         }
         if let Some(cause) = &plan.view.refused {
             return Err(ApiError::new(ApiErrorCode::Conflict, cause.clone()));
         }
         let Some(next) = &plan.next else { return self.follow(plan).await };
-        if let Some((generation, version)) = request.directory.filter(|planned| *planned != plan.view.directory) {
-            let (now_generation, now_version) = plan.view.directory;
+        if let Some((generation, version)) = request.master_list.filter(|planned| *planned != plan.view.master_list) {
+            let (now_generation, now_version) = plan.view.master_list;
             let message = format!(
                 "the masters changed while you decided: your plan was made upon generation {generation}, version {version} of \
-                 the directory, now it is {now_generation}, {now_version}. Nothing was changed; look at `saltern cluster \
+                 the master list, now it is {now_generation}, {now_version}. Nothing was changed; look at `saltern cluster \
                  status` and ask again"
             );
             return Err(ApiError::new(ApiErrorCode::Conflict, message));
@@ -77,14 +77,14 @@ impl MemberAdmin<'_> {
     /// Who is to lead, and how it went.
     pub async fn transfer(&self, request: &TransferRequest) -> Result<TransferAnswer, ApiError> {
         self.truth.confirm(CONFIRM_WITHIN).await?;
-        let directory = self.directory()?;
+        let master_list = self.master_list()?;
         let began = self.truth.clock().monotonic();
         let from = self.truth.quorum().leader.ok_or_else(|| no_leader("no master leads at the moment"))?;
         let to = match &request.to {
-            Some(wanted) => Some(self.fit_to_lead(&directory, wanted)?),
+            Some(wanted) => Some(self.fit_to_lead(&master_list, wanted)?),
             None => None,
         };
-        let name = |id: MasterId| saltern_wire::master::master_name(Some(&directory), id);
+        let name = |id: MasterId| saltern_wire::master::master_name(Some(&master_list), id);
         if to == Some(from) || request.dry_run {
             let to = to.map_or_else(|| "a voter that keeps up".into(), name);
             return Ok(TransferAnswer { from: name(from), to, changed: false, took_ms: 0 });
@@ -117,8 +117,8 @@ impl MemberAdmin<'_> {
         Ok(TransferAnswer { from: name(from), to: name(leader), changed: leader != from, took_ms })
     }
 
-    fn fit_to_lead(&self, directory: &Directory, wanted: &str) -> Result<MasterId, ApiError> {
-        let record = self.situation(directory).find(wanted).cloned();
+    fn fit_to_lead(&self, master_list: &MasterList, wanted: &str) -> Result<MasterId, ApiError> {
+        let record = self.situation(master_list).find(wanted).cloned();
         let record = record.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
         let refuse =
             |cause: &str| Err(ApiError::new(ApiErrorCode::Conflict, format!("{} cannot lead: {cause}", record.name)));
@@ -134,8 +134,8 @@ impl MemberAdmin<'_> {
         Ok(record.id)
     }
 
-    async fn plan(&self, directory: &Directory, request: &MemberRequest) -> Result<Plan, ApiError> {
-        let (survey, mut situation) = (self.files.survey().await, self.situation(directory));
+    async fn plan(&self, master_list: &MasterList, request: &MemberRequest) -> Result<Plan, ApiError> {
+        let (survey, mut situation) = (self.files.survey().await, self.situation(master_list));
         situation.lack_files = situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
         let planned = situation.plan(request.change, &request.master);
         let mut plan = planned.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
@@ -153,16 +153,16 @@ impl MemberAdmin<'_> {
         Ok(plan)
     }
 
-    fn situation<'a>(&self, directory: &'a Directory) -> Situation<'a> {
+    fn situation<'a>(&self, master_list: &'a MasterList) -> Situation<'a> {
         let (status, group) = (self.truth.status(), self.truth.group().leader_state());
         let newest = status.members.iter().filter_map(|member| member.last_log).chain([status.last_log]).max();
         let lag = |member: &saltern_consensus::truth::RaftMember| {
             Some((member.id, newest.zip(member.last_log).map(|(newest, last)| newest.saturating_sub(last))?))
         };
         let minions =
-            directory.masters.iter().filter_map(|master| Some((master.id, self.presence.sessions_of(master.id)?)));
+            master_list.masters.iter().filter_map(|master| Some((master.id, self.presence.sessions_of(master.id)?)));
         Situation {
-            directory,
+            master_list,
             voters: group.voters,
             reachable: self.truth.reachable(),
             lag: status.members.iter().filter_map(lag).collect(),
@@ -172,20 +172,20 @@ impl MemberAdmin<'_> {
         }
     }
 
-    fn directory(&self) -> Result<Directory, ApiError> {
-        let signed = self.truth.tables().directory();
+    fn master_list(&self) -> Result<MasterList, ApiError> {
+        let signed = self.truth.tables().master_list();
         let message = "this master has not caught up with its cluster yet: try again, or ask another one";
         let signed = signed.ok_or_else(|| ApiError::new(ApiErrorCode::NoQuorum, message))?;
-        signed.peek().map_err(|error| ApiError::new(ApiErrorCode::Internal, format!("the directory: {error}")))
+        signed.peek().map_err(|error| ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}")))
     }
 
-    /// Puts the planned directory in place, or says who was quicker.
-    async fn put(&self, next: &Directory, name: RequestId) -> Result<(), ApiError> {
-        match directory::place(self.truth, self.actor.clone(), next, Some(name)).await {
+    /// Puts the planned master list in place, or says who was quicker.
+    async fn put(&self, next: &MasterList, name: RequestId) -> Result<(), ApiError> {
+        match master_list::place(self.truth, self.actor.clone(), next, Some(name)).await {
             Ok(()) => Ok(()),
             // It is decided on. The leader has it signed, and the waiting operator is told what is missing.
             Err(PlaceError::Unsigned(error)) => {
-                tracing::warn!(%error, "a directory of masters that was decided on waits to be signed");
+                tracing::warn!(%error, "a master list that was decided on waits to be signed");
                 Ok(())
             }
             Err(PlaceError::Refused(CommandError::Conflict(cause))) => {
@@ -205,7 +205,7 @@ impl MemberAdmin<'_> {
     async fn follow(&self, plan: Plan) -> Result<MemberAnswer, ApiError> {
         let deadline = self.truth.clock().monotonic() + FOLLOW_WITHIN;
         loop {
-            let waits_for = self.waits_for(&plan, &self.directory()?);
+            let waits_for = self.waits_for(&plan, &self.master_list()?);
             let complete = waits_for.is_none();
             if complete || self.truth.clock().monotonic() >= deadline {
                 return Ok(MemberAnswer { plan: plan.view, complete, waits_for });
@@ -214,16 +214,16 @@ impl MemberAdmin<'_> {
         }
     }
 
-    /// What is still under way of a change that the directory names; `None` if nothing.
-    fn waits_for(&self, plan: &Plan, directory: &Directory) -> Option<String> {
+    /// What is still under way of a change that the master list names; `None` if nothing.
+    fn waits_for(&self, plan: &Plan, master_list: &MasterList) -> Option<String> {
         let (view, group) = (&plan.view, self.truth.group().leader_state());
         let (id, name) = (view.master, &view.name);
         let votes = group.voters.contains(&id);
-        let role = directory.master(id).map(|record| record.role);
+        let role = master_list.master(id).map(|record| record.role);
         match view.change {
             MemberChange::Promote if votes && role == Some(Role::Voter) => None,
             MemberChange::Promote => {
-                let lag = self.situation(directory).lag.get(&id).copied();
+                let lag = self.situation(master_list).lag.get(&id).copied();
                 Some(match lag {
                     Some(lag) if lag > super::LAG_MAX => format!("{name} lacks {lag} entries"),
                     Some(_) | None => format!("{name} does not vote yet"),
@@ -232,7 +232,7 @@ impl MemberAdmin<'_> {
             MemberChange::Demote if !votes && !group.joint && role == Some(Role::Learner) => None,
             MemberChange::Demote if self.truth.quorum().leader == Some(id) => Some(format!("{name} still leads")),
             MemberChange::Demote => Some(format!("{name} still votes")),
-            MemberChange::Remove if directory.master(id).is_some() => Some(format!("the directory still names {name}")),
+            MemberChange::Remove if master_list.master(id).is_some() => Some(format!("the master list still names {name}")),
             MemberChange::Remove if votes || group.learners.contains(&id) || group.joint => {
                 Some(format!("{name} is still a member of the group"))
             }

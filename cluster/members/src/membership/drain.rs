@@ -1,6 +1,6 @@
 //! How a master leaves without interrupting service: its minions are asked to move, one after the other.
 //!
-//! There are two cases. A master whose directory entry says *draining* moves its minions over `drain_spread_ms` and goes on as a
+//! There are two cases. A master whose master list entry says *draining* moves its minions over `drain_spread_ms` and goes on as a
 //! member ([`follow`]); one that was asked to end moves them within about a second ([`leave`]), hands leadership over, and waits for
 //! the proposals that callers wait for. A minion that is asked to move attaches to another master and asks again
 //! there for whatever had no answer; its jobs run in processes of their own and hear nothing.
@@ -124,7 +124,7 @@ impl Asking {
     }
 }
 
-/// Moves minions away for as long as the directory says that this master is draining.
+/// Moves minions away for as long as the master list says that this master is draining.
 pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
     let mut drain: Option<Drain> = None;
     loop {
@@ -200,11 +200,11 @@ async fn hand_over(truth: &Truth) {
 
 /// Who is to lead instead of this master, which leads.
 pub(crate) fn choose_successor(truth: &Truth) -> Option<saltern_wire::MasterId> {
-    let directory = truth.tables().directory()?.peek().ok()?;
+    let master_list = truth.tables().master_list()?.peek().ok()?;
     let (group, reachable) = (truth.group().leader_state(), truth.reachable());
     successor(&View {
         own: truth.id(),
-        directory: &directory,
+        master_list: &master_list,
         group: &group,
         reachable: &reachable,
         far: &BTreeSet::new(),

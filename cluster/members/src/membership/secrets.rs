@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!   wanted > epoch ─▶ leader draws a secret ─▶ Draw { epoch + 1, a check that it opens, the leader's signature } is committed
-//!      ─▶ every master of the directory keeps the secret if it opens that check (mesh, mutual TLS, on disk)
+//!      ─▶ every master of the master list keeps the secret if it opens that check (mesh, mutual TLS, on disk)
 //!      ─ a majority of the voters did ─▶ Rotate is committed: in force
 //!      ─ a master that missed it ─▶ asks any other master, which first makes sure that the asker is still one of the cluster
 //! ```
 //!
 //! **Invariants.** A secret is on the disks of a majority of the voters before anything is sealed with it alone, and travels
-//! only inside mutual TLS, to masters of the newest directory. A master keeps no secret that the log has not committed to,
+//! only inside mutual TLS, to masters of the newest master list. A master keeps no secret that the log has not committed to,
 //! and one candidate at a time. A rotation that was cut short is begun again by the next sweep, with the same secret only if this leader
 //! drew it. The removal of a master voids the commitment, so no secret that it chose or was handed comes into force afterwards.
 //!
@@ -26,7 +26,7 @@ use saltern_store::view::CertificateAuthority;
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::draw;
-use saltern_wire::master::{Directory, majority};
+use saltern_wire::master::{MasterList, majority};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -
     }
     truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
     let held = truth.tables().secrets().map_err(|error| error.to_string())?;
-    let Some(directory) = directory(truth) else { return Ok(()) };
+    let Some(master_list) = master_list(truth) else { return Ok(()) };
     if held.wanted <= held.epoch {
         return Ok(());
     }
@@ -74,13 +74,13 @@ pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -
     let resumed = own.and_then(|drawn| Some((credentials.ring.opening(&drawn.secret_check)?, drawn)));
     let (secret, DrawnSecret { epoch, secret_check, .. }) = match resumed {
         Some(resumed) => resumed,
-        None => draw_next(truth, credentials, &directory, held.epoch + 1).await?,
+        None => draw_next(truth, credentials, &master_list, held.epoch + 1).await?,
     };
     if !keep_drawn(truth, credentials, epoch, &secret).await? {
         return Err(format!("the state secret {epoch} was given up before it was handed out"));
     }
 
-    let keepers = hand_out(truth, &directory, epoch, &secret).await;
+    let keepers = hand_out(truth, &master_list, epoch, &secret).await;
     let voters = truth.group().leader_state().voters;
     let (held_by, need) = (voters.intersection(&keepers).count(), majority(voters.len()));
     if held_by < need {
@@ -95,11 +95,11 @@ pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -
     Ok(())
 }
 
-/// Draws the secret number `epoch` for the masters of `directory`, and commits the log to it.
+/// Draws the secret number `epoch` for the masters of `master_list`, and commits the log to it.
 async fn draw_next(
     truth: &Truth,
     credentials: &Credentials,
-    directory: &Directory,
+    master_list: &MasterList,
     epoch: u64,
 ) -> Result<(Zeroizing<[u8; 32]>, DrawnSecret), String> {
     let ca = truth.tables().ca().ok_or("there is no cluster yet")?;
@@ -119,7 +119,7 @@ async fn draw_next(
         keys.hand_on(&sealed, &secret, entropy)
     };
 
-    let drawn = DrawnSecret::new(epoch, secret_check, directory, truth.id(), &credentials.identity);
+    let drawn = DrawnSecret::new(epoch, secret_check, master_list, truth.id(), &credentials.identity);
     propose(truth, SecretCommand::Draw(drawn.clone())).await?;
     Ok((secret, drawn))
 }
@@ -129,15 +129,15 @@ async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), String> {
     committed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
 }
 
-/// Gives the secret to every other master of the directory; answers who keeps it, this master included.
+/// Gives the secret to every other master of the master list; answers who keeps it, this master included.
 async fn hand_out(
     truth: &Truth,
-    directory: &Directory,
+    master_list: &MasterList,
     epoch: u64,
     secret: &Zeroizing<[u8; 32]>,
 ) -> BTreeSet<MasterId> {
     let request = Request::KeepSecret { epoch, secret: Hidden(secret.clone()) };
-    let others = directory.masters.iter().map(|master| master.id).filter(|id| *id != truth.id());
+    let others = master_list.masters.iter().map(|master| master.id).filter(|id| *id != truth.id());
     let asked = others.map(async |id| {
         let kept = truth.mesh().ask(id, Channel::Work, &request, KEEP_WITHIN).await;
         matches!(kept, Ok(Response::Done)).then_some(id)
@@ -204,15 +204,15 @@ async fn keep(
 
 /// Returns the secret in force and its number for `asker`, or `None` if this master does not hold it.
 ///
-/// Fails if no majority confirms that this master is current, or if the newest directory does not name `asker`.
+/// Fails if no majority confirms that this master is current, or if the newest master list does not name `asker`.
 pub async fn give(truth: &Truth, credentials: &Credentials, asker: MasterId) -> Result<Option<(u64, Hidden)>, String> {
     truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
     let epoch = truth.tables().secrets().map_err(|error| error.to_string())?.epoch;
     let secret = truth.tables().ca().and_then(|ca| credentials.ring.in_force(&ca));
 
-    // Read the directory last: then the secret is from a time when the asker was listed.
-    if !directory(truth).is_some_and(|directory| directory.master(asker).is_some()) {
-        return Err(format!("master {asker} is not in the directory"));
+    // Read the master list last: then the secret is from a time when the asker was listed.
+    if !master_list(truth).is_some_and(|master_list| master_list.master(asker).is_some()) {
+        return Err(format!("master {asker} is not in the master list"));
     }
     Ok(secret.map(|secret| (epoch, Hidden(secret))))
 }
@@ -259,7 +259,7 @@ async fn read_off(truth: &Truth) -> Option<(CertificateAuthority, u64)> {
 async fn ask_all(truth: &Truth, credentials: &Credentials) -> Fetched {
     let asked_for = truth.tables().ca();
     let mut others = truth.mesh().listed();
-    others.extend(directory(truth).iter().flat_map(|directory| &directory.masters).map(|master| master.id));
+    others.extend(master_list(truth).iter().flat_map(|master_list| &master_list.masters).map(|master| master.id));
     others.remove(&truth.id());
 
     let mut fetched = Fetched::Lost;
@@ -285,6 +285,6 @@ async fn ask_all(truth: &Truth, credentials: &Credentials) -> Fetched {
     if truth.tables().ca() == asked_for { fetched } else { Fetched::Unknown }
 }
 
-fn directory(truth: &Truth) -> Option<Directory> {
-    truth.tables().directory()?.peek().ok()
+fn master_list(truth: &Truth) -> Option<MasterList> {
+    truth.tables().master_list()?.peek().ok()
 }

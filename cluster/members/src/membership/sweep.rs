@@ -5,7 +5,7 @@
 use super::absence::{Absences, replacement};
 use super::reconcile::{self, Step, View};
 use super::{LAG_MAX, secrets};
-use crate::directory;
+use crate::master_list;
 use crate::membership::leads;
 use crate::regions::duty::may_vote;
 use saltern_consensus::ca::{sharing, signing};
@@ -17,7 +17,7 @@ use saltern_consensus::space::{DiskSpace, Level};
 use saltern_consensus::truth::Truth;
 use saltern_fileserver::Files;
 use saltern_wire::MasterId;
-use saltern_wire::master::{Directory, MasterState, majority};
+use saltern_wire::master::{MasterList, MasterState, majority};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub async fn run(truth: Truth, files: Files, credentials: Arc<Credentials>) {
 
 /// What the leader looks at.
 struct Look {
-    directory: Directory,
+    master_list: MasterList,
     group: LeaderState,
     reachable: BTreeSet<MasterId>,
     far: BTreeSet<MasterId>,
@@ -66,13 +66,13 @@ struct Look {
 impl Look {
     /// `None` before the cluster was bootstrapped.
     fn at(truth: &Truth) -> Result<Option<Self>, String> {
-        let Some(signed) = truth.tables().directory() else { return Ok(None) };
-        let directory = signed.peek().map_err(|error| error.to_string())?;
+        let Some(signed) = truth.tables().master_list() else { return Ok(None) };
+        let master_list = signed.peek().map_err(|error| error.to_string())?;
         let members = truth.status().members.into_iter().filter(|member| member.reachable);
         let reachable = members.map(|member| member.id).collect();
         let group = truth.group().leader_state();
         let far = group.learners.iter().copied().filter(|id| !may_vote(truth, *id)).collect();
-        Ok(Some(Self { directory, group, reachable, far }))
+        Ok(Some(Self { master_list, group, reachable, far }))
     }
 
     /// A learner gets a vote only with every usable revision of files on its disk.
@@ -84,7 +84,7 @@ impl Look {
     }
 
     fn view(&self, own: MasterId) -> View<'_> {
-        View { own, directory: &self.directory, group: &self.group, reachable: &self.reachable, far: &self.far }
+        View { own, master_list: &self.master_list, group: &self.group, reachable: &self.reachable, far: &self.far }
     }
 }
 
@@ -93,7 +93,7 @@ async fn sweep(truth: &Truth, files: &Files, credentials: &Credentials, absences
     let now = truth.clock().monotonic();
     absences.handle_look(&look.group.voters, &look.reachable, now);
     // One that was decided on by a master that died before it was signed.
-    directory::settle(truth).await.map_err(|error| error.to_string())?;
+    master_list::settle(truth).await.map_err(|error| error.to_string())?;
     let view = look.view(truth.id());
     if matches!(reconcile::next(&view), Ok(Some(Step::Voters { .. })))
         || replacement(&view, &truth.tables().settings(), absences, now).is_some()
@@ -154,7 +154,7 @@ async fn take(truth: &Truth, files: &Files, step: Step) -> Result<(), String> {
             Ok(())
         }
         Step::Remove(gone) => {
-            tracing::info!(master = %gone, "a master that left the directory leaves the group");
+            tracing::info!(master = %gone, "a master that left the master list leaves the group");
             group.remove(gone).await.map_err(told)
         }
         Step::Voters { voters, why } => {
@@ -163,17 +163,17 @@ async fn take(truth: &Truth, files: &Files, step: Step) -> Result<(), String> {
         }
         Step::AddLearner(new) => {
             let Some(look) = Look::at(truth)? else { return Ok(()) };
-            let Some(record) = look.directory.master(new) else { return Ok(()) };
+            let Some(record) = look.master_list.master(new) else { return Ok(()) };
             tracing::info!(master = %new, name = record.name, "a master joins as a learner");
             group.add_learner(new, &record.endpoints.mesh).await.map_err(told)
         }
         Step::Activate(master) => {
-            let Some(Look { mut directory, .. }) = Look::at(truth)? else { return Ok(()) };
-            for record in directory.masters.iter_mut().filter(|record| record.id == master) {
+            let Some(Look { mut master_list, .. }) = Look::at(truth)? else { return Ok(()) };
+            for record in master_list.masters.iter_mut().filter(|record| record.id == master) {
                 record.state = MasterState::Active;
             }
-            directory.version += 1;
-            put(truth, &directory).await
+            master_list.version += 1;
+            put(truth, &master_list).await
         }
     }
 }
@@ -198,9 +198,9 @@ async fn share_before(truth: &Truth, after: &BTreeSet<MasterId>) -> Result<(), S
     sharing::share_among(truth, after).await.map_err(|error| error.to_string())
 }
 
-/// Puts a directory in place.
-async fn put(truth: &Truth, next: &Directory) -> Result<(), String> {
-    directory::place(truth, None, next, None).await.map_err(|error| error.to_string())
+/// Puts a master list in place.
+async fn put(truth: &Truth, next: &MasterList) -> Result<(), String> {
+    master_list::place(truth, None, next, None).await.map_err(|error| error.to_string())
 }
 
 /// A leader whose disk runs out of room hands its duty to the voter with the most, once per look at the disks.

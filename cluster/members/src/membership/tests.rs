@@ -4,15 +4,15 @@ use saltern_consensus::raft::LeaderState;
 use saltern_consensus::replica::memory::certificate;
 use saltern_wire::MasterId;
 use saltern_wire::io::Address;
-use saltern_wire::master::{Directory, Endpoints, MasterRecord, MasterState, Role};
+use saltern_wire::master::{MasterList, Endpoints, MasterRecord, MasterState, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn ids(ids: &[u64]) -> BTreeSet<MasterId> {
     ids.iter().copied().map(MasterId).collect()
 }
 
-/// A directory of `voters`, which vote or are to, and `learners`, which are not.
-pub(super) fn directory(voters: &[u64], learners: &[u64]) -> Directory {
+/// A master list of `voters`, which vote or are to, and `learners`, which are not.
+pub(super) fn master_list(voters: &[u64], learners: &[u64]) -> MasterList {
     let record = |id: u64, role: Role| {
         let at = |port| Address::new(format!("m{id}"), port);
         MasterRecord {
@@ -31,7 +31,7 @@ pub(super) fn directory(voters: &[u64], learners: &[u64]) -> Directory {
     let voters = voters.iter().map(|id| record(*id, Role::Voter));
     let mut masters: Vec<_> = voters.chain(learners.iter().map(|id| record(*id, Role::Learner))).collect();
     masters.sort_by_key(|master| master.id);
-    Directory {
+    MasterList {
         cluster: saltern_consensus::replica::memory::CLUSTER,
         generation: 1,
         version: 7,
@@ -59,6 +59,6 @@ pub(super) fn group(voters: &[u64], learners: &[u64]) -> LeaderState {
     }
 }
 
-pub(super) fn set(directory: &mut Directory, id: u64, change: impl Fn(&mut MasterRecord)) {
-    directory.masters.iter_mut().filter(|master| master.id == MasterId(id)).for_each(change);
+pub(super) fn set(master_list: &mut MasterList, id: u64, change: impl Fn(&mut MasterRecord)) {
+    master_list.masters.iter_mut().filter(|master| master.id == MasterId(id)).for_each(change);
 }

@@ -1,7 +1,7 @@
 //! A master that comes back under its old id with an empty disk must not vote: it promised, and forgot.
 //!
 //! ```text
-//!   no data in the data folder ─▶ its credentials say it was active, or it has kept a directory ─▶ wiped
+//!   no data in the data folder ─▶ its credentials say it was active, or it has kept a master list ─▶ wiped
 //!                             └▶ a joiner, as far as it knows ─▶ asks the leader: was I ever sent anything? ─▶ yes: wiped
 //! ```
 //!
@@ -13,11 +13,11 @@
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::credentials::DIRECTORY_FILE;
+use saltern_consensus::pki::credentials::MASTER_LIST_FILE;
 use saltern_consensus::truth::Truth;
 use saltern_store::folder::{LOG, SNAPSHOTS, STATE};
 use saltern_wire::MasterId;
-use saltern_wire::master::{Directory, MasterState};
+use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::testing::planted::{self, Planted};
 use std::path::Path;
 use std::sync::Arc;
@@ -42,13 +42,13 @@ pub async fn look(folder: &Path, credentials: &Credentials, mesh: &Arc<Mesh>, bo
     if bootstrap || holds_data(folder) || planted::is(Planted::ReusedNodeId) {
         return None;
     }
-    let directory = credentials.directory.verify(&credentials.ca).ok()?.into_inner();
-    let joins = directory.master(credentials.master).is_some_and(|own| own.state == MasterState::Joining);
-    if !joins || folder.join(DIRECTORY_FILE).exists() {
+    let master_list = credentials.master_list.verify(&credentials.ca).ok()?.into_inner();
+    let joins = master_list.master(credentials.master).is_some_and(|own| own.state == MasterState::Joining);
+    if !joins || folder.join(MASTER_LIST_FILE).exists() {
         return Some(CAUSE.into());
     }
-    mesh.learn(&directory);
-    ask_until_known(&directory, credentials.master, mesh).await.then(|| CAUSE.into())
+    mesh.learn(&master_list);
+    ask_until_known(&master_list, credentials.master, mesh).await.then(|| CAUSE.into())
 }
 
 /// Whether there is anything of a log, a state or a snapshot; whether they fit each other is the store's affair.
@@ -57,10 +57,10 @@ fn holds_data(folder: &Path) -> bool {
     [LOG, STATE, SNAPSHOTS].into_iter().any(holds)
 }
 
-async fn ask_until_known(directory: &Directory, own: MasterId, mesh: &Arc<Mesh>) -> bool {
+async fn ask_until_known(master_list: &MasterList, own: MasterId, mesh: &Arc<Mesh>) -> bool {
     let mut told = false;
     loop {
-        for peer in directory.masters.iter().filter(|peer| peer.id != own) {
+        for peer in master_list.masters.iter().filter(|peer| peer.id != own) {
             let asked = mesh.ask(peer.id, Channel::Work, &Request::Known { master: own }, ASK_WITHIN).await;
             match asked {
                 Ok(Response::Known(Some(known))) => return known,
@@ -87,10 +87,10 @@ pub async fn known(truth: &Truth, master: MasterId) -> Option<bool> {
         };
     }
     truth.confirm(PASS_WITHIN).await.ok()?;
-    let directory = truth.tables().directory()?.peek().ok()?;
+    let master_list = truth.tables().master_list()?.peek().ok()?;
     let group = truth.group().leader_state();
     let was_sent = group.matched.get(&master).copied().flatten().is_some_and(|index| index > 0);
-    let serves = directory.master(master).is_some_and(|record| record.state != MasterState::Joining);
+    let serves = master_list.master(master).is_some_and(|record| record.state != MasterState::Joining);
     Some(serves || was_sent || group.voters.contains(&master))
 }
 

@@ -3,13 +3,13 @@
 //! ```text
 //!   log and tables, opened as a start would ─▶ a scratch copy with every entry applied: CA, newest generation
 //!      ─▶ the root key from the safe is that CA's
-//!      ─▶ certificates and directory of the next generation ─▶ two entries at the end of the log, in one write
+//!      ─▶ certificates and master list of the next generation ─▶ two entries at the end of the log, in one write
 //!      ─▶ credentials ─▶ `run`: elects itself, applies everything, serves
 //! ```
 //!
 //! **Invariants.** Until the two entries are durable nothing has changed but a scratch folder; from then on the folder can only
 //! become the recovered master, and the same command finishes what was interrupted. The scratch copy is what decides, so that
-//! a directory or a generation that is in the log and not yet in the tables counts.
+//! a master list or a generation that is in the log and not yet in the tables counts.
 
 use super::plan::open;
 use super::{RecoverError, trial};
@@ -25,7 +25,7 @@ use saltern_store::view::CertificateAuthority;
 use saltern_store::{Stores, Tables};
 use saltern_wire::crypto::threshold::{Custody, Share};
 use saltern_wire::io::{Clock, Disk, Entropy};
-use saltern_wire::master::Directory;
+use saltern_wire::master::MasterList;
 use saltern_wire::{ClusterId, LogicalTime, MasterId};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -87,7 +87,7 @@ pub fn apply(
     if credentials.cluster != confirm {
         return Err(RecoverError::OtherCluster { held: credentials.cluster, given: confirm });
     }
-    let Tried { ca, directory, custody, secrets, files } = try_out(config, engine, &stores)?;
+    let Tried { ca, master_list, custody, secrets, files } = try_out(config, engine, &stores)?;
     if root_key.public_key() != ca.public_key {
         let (held, given) = (ca.public_key.fingerprint(), root_key.public_key().fingerprint());
         return Err(RecoverError::OtherKey { held: held.to_string(), given: given.to_string() });
@@ -95,15 +95,15 @@ pub fn apply(
     let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
     let alone = extent.voters == BTreeSet::from([credentials.master]);
     let held = credentials.certificate.peek().map_or(0, |certificate| certificate.generation);
-    if alone && held >= directory.generation {
+    if alone && held >= master_list.generation {
         return Err(RecoverError::Alone);
     }
     // Alone under an older certificate: an earlier run wrote the log and was interrupted before the credentials.
-    let generation = if alone { directory.generation } else { directory.generation + 1 };
+    let generation = if alone { master_list.generation } else { master_list.generation + 1 };
     let state_secret = state_secret_of(&root_key, credentials.cluster, generation);
     let new_cluster = NewCluster {
         cluster: credentials.cluster,
-        succeeds: directory.succeeds,
+        succeeds: master_list.succeeds,
         generation,
         master: credentials.master,
         name: credentials.name.clone(),
@@ -141,7 +141,7 @@ fn state_secret_of(root_key: &Share, cluster: ClusterId, generation: u64) -> Zer
 /// What the truth will be once every entry of the log is applied.
 struct Tried {
     ca: CertificateAuthority,
-    directory: Directory,
+    master_list: MasterList,
     custody: Custody,
     files: Wanted,
     secrets: Vec<saltern_store::pillar::SealedSecret>,
@@ -152,13 +152,13 @@ fn try_out(config: &Config, engine: &Arc<dyn Engine>, stores: &Stores<StoredEntr
 }
 
 fn tried(copy: &Tables) -> Result<Tried, RecoverError> {
-    let (ca, directory, custody) = (copy.ca(), copy.directory(), copy.ca_custody()?);
+    let (ca, master_list, custody) = (copy.ca(), copy.master_list(), copy.ca_custody()?);
     let secrets = copy.sealed_secrets()?;
-    let (Some(ca), Some(directory), Some(custody)) = (ca, directory, custody) else { return Err(RecoverError::Empty) };
+    let (Some(ca), Some(master_list), Some(custody)) = (ca, master_list, custody) else { return Err(RecoverError::Empty) };
     let corrupt = |error: saltern_wire::crypto::SignatureError| saltern_store::StoreError::Corrupt {
-        what: "the directory of masters".into(),
+        what: "the master list".into(),
         cause: error.to_string(),
     };
-    let directory = directory.verify(&ca.public_key).map_err(corrupt)?.into_inner();
-    Ok(Tried { ca, directory, custody, secrets, files: Wanted::of(copy) })
+    let master_list = master_list.verify(&ca.public_key).map_err(corrupt)?.into_inner();
+    Ok(Tried { ca, master_list, custody, secrets, files: Wanted::of(copy) })
 }

@@ -27,7 +27,7 @@ pub struct Report {
     pub master: MasterId,
     /// Its name.
     pub name: String,
-    /// The generation of the newest directory that it holds.
+    /// The generation of the newest master list that it holds.
     pub generation: u64,
     /// The last entry it holds; 0 for none.
     pub last: u64,
@@ -52,9 +52,9 @@ pub struct Report {
 pub fn report(config: &Config, engine: &Arc<dyn Engine>, disk: &dyn Disk) -> Result<Report, RecoverError> {
     let (credentials, stores) = open(config, engine, disk)?;
     let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
-    let directory = credentials.directory.verify(&credentials.ca).map(saltern_wire::crypto::Verified::into_inner);
-    let mut known = directory.ok();
-    if let Some(held) = stores.state.directory().and_then(|signed| signed.peek().ok())
+    let master_list = credentials.master_list.verify(&credentials.ca).map(saltern_wire::crypto::Verified::into_inner);
+    let mut known = master_list.ok();
+    if let Some(held) = stores.state.master_list().and_then(|signed| signed.peek().ok())
         && known.as_ref().is_none_or(|known| held.replaces(known))
     {
         known = Some(held);

@@ -9,7 +9,7 @@ use saltern_consensus::truth::{ProposeRequest, Truth};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::MasterId;
 use saltern_wire::api::{RoundTrip, TimingStatus};
-use saltern_wire::master::{Directory, MasterState, Role, VOTERS_MAX};
+use saltern_wire::master::{MasterList, MasterState, Role, VOTERS_MAX};
 use saltern_wire::profile::{Profile, ProfileChoice};
 use saltern_wire::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,19 +33,19 @@ pub async fn lead_all(truth: Truth) {
     loop {
         truth.next_period(LOOK_EVERY).await;
         let settings = truth.tables().settings();
-        let Some(directory) = directory(&truth) else { continue };
+        let Some(master_list) = master_list(&truth) else { continue };
         let quorum = truth.quorum();
         if !quorum.fresh || quorum.leader != Some(truth.id()) {
             preference.handle_rest(stable(&settings), truth.clock().monotonic());
             continue;
         }
-        choose_timing(&truth, &settings, &directory).await;
-        prefer(&truth, &settings, &directory, &mut preference).await;
+        choose_timing(&truth, &settings, &master_list).await;
+        prefer(&truth, &settings, &master_list, &mut preference).await;
     }
 }
 
-fn directory(truth: &Truth) -> Option<Directory> {
-    truth.tables().directory()?.peek().ok()
+fn master_list(truth: &Truth) -> Option<MasterList> {
+    truth.tables().master_list()?.peek().ok()
 }
 
 /// How long a master of the preferred region has to be well.
@@ -55,11 +55,11 @@ fn stable(settings: &Settings) -> Duration {
 
 /// Slows the timing down if it was left to measuring and a voter, or one that would be, is too far for it. Never speeds it
 /// up: what was far once may be far again, and an operator who brought masters together can say so.
-async fn choose_timing(truth: &Truth, settings: &Settings, directory: &Directory) {
+async fn choose_timing(truth: &Truth, settings: &Settings, master_list: &MasterList) {
     if settings.profile != ProfileChoice::Auto {
         return;
     }
-    let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, directory));
+    let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, master_list));
     let Some(slower) = measured.filter(|measured| *measured > settings.timing) else { return };
     let command = SettingsCommand::Set { name: "timing".into(), value: serde_json::json!(slower) };
     match truth.propose(ProposeRequest::control(Command::Settings(command))).await {
@@ -79,11 +79,11 @@ async fn choose_timing(truth: &Truth, settings: &Settings, directory: &Directory
 }
 
 /// Voters, and those that would be if they were near enough.
-fn electorate(truth: &Truth, directory: &Directory) -> BTreeSet<MasterId> {
+fn electorate(truth: &Truth, master_list: &MasterList) -> BTreeSet<MasterId> {
     let group = truth.group().leader_state();
     let mut all = group.voters;
     if all.len() < VOTERS_MAX {
-        let joining = directory
+        let joining = master_list
             .masters
             .iter()
             .filter(|master| master.state != MasterState::Draining && master.role == Role::Voter);
@@ -99,16 +99,16 @@ pub fn may_vote(truth: &Truth, id: MasterId) -> bool {
 }
 
 /// Hands leadership over to a voter of the preferred region whose time has come.
-async fn prefer(truth: &Truth, settings: &Settings, directory: &Directory, preference: &mut Preference) {
+async fn prefer(truth: &Truth, settings: &Settings, master_list: &MasterList, preference: &mut Preference) {
     let now = truth.clock().monotonic();
-    let region = |id: MasterId| directory.master(id).map(|record| record.region.as_str());
+    let region = |id: MasterId| master_list.master(id).map(|record| record.region.as_str());
     let wanted = settings.preferred_region.as_str();
     if wanted.is_empty() || region(truth.id()) == Some(wanted) {
         return preference.handle_rest(stable(settings), now);
     }
     let group = truth.group().leader_state();
     let of_region = group.voters.iter().filter(|id| region(**id) == Some(wanted));
-    let voters: Vec<Voter> = of_region.map(|id| voter(truth, settings, directory, *id, &group.voters)).collect();
+    let voters: Vec<Voter> = of_region.map(|id| voter(truth, settings, master_list, *id, &group.voters)).collect();
     let Some(successor) = preference.handle_look(&voters, stable(settings), now) else { return };
     tracing::info!(%successor, region = wanted, "handing leadership over to the region that is to lead");
     if let Err(error) = truth.group().transfer(successor).await {
@@ -121,14 +121,14 @@ async fn prefer(truth: &Truth, settings: &Settings, directory: &Directory, prefe
 fn voter(
     truth: &Truth,
     settings: &Settings,
-    directory: &Directory,
+    master_list: &MasterList,
     id: MasterId,
     voters: &BTreeSet<MasterId>,
 ) -> Voter {
     let group = truth.group().leader_state();
     let caught_up = group.matched.get(&id).copied().flatten().is_some_and(|index| index + LAG_MAX >= group.last_log);
     let roomy = truth.room_of(id).is_some_and(|room| room.level() == Level::Normal);
-    let active = directory.master(id).is_some_and(|record| record.state == MasterState::Active);
+    let active = master_list.master(id).is_some_and(|record| record.state == MasterState::Active);
     let latencies = truth.latencies();
     let own_row = latencies.of(id);
     let heard = own_row.iter().filter(|link| link.reachable && voters.contains(&link.to)).count();
@@ -185,14 +185,14 @@ fn own_turn(truth: &Truth) -> Turn {
 }
 
 /// The group's timing, as this master knows it.
-pub fn status(truth: &Truth, directory: &Directory) -> TimingStatus {
+pub fn status(truth: &Truth, master_list: &MasterList) -> TimingStatus {
     let settings = truth.tables().settings();
-    let name = |id: MasterId| saltern_wire::master::master_name(Some(directory), id);
+    let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
     let latencies = truth.latencies();
     let runs = |id: MasterId| if id == truth.id() { truth.profile() } else { latencies.runs(id) };
     // One that never answered does not say what it runs with.
     let known = |id: MasterId| id == truth.id() || latencies.to(id).is_some();
-    let ids = directory.masters.iter().map(|master| master.id);
+    let ids = master_list.masters.iter().map(|master| master.id);
     let other = ids.filter(|id| known(*id) && runs(*id) != Some(settings.timing)).map(name).collect();
     let pairs = latencies.pairs(truth.id());
     let voters = truth.group().leader_state().voters;
@@ -206,21 +206,21 @@ pub fn status(truth: &Truth, directory: &Directory) -> TimingStatus {
     }
 }
 
-/// Refuses a profile that does not fit what is measured between the masters of `directory`, or is faster and not known to.
-pub fn check_profile(truth: &Truth, directory: &Directory, profile: Profile) -> Result<(), timing::Unfit> {
-    let name = |id: MasterId| saltern_wire::master::master_name(Some(directory), id);
+/// Refuses a profile that does not fit what is measured between the masters of `master_list`, or is faster and not known to.
+pub fn check_profile(truth: &Truth, master_list: &MasterList, profile: Profile) -> Result<(), timing::Unfit> {
+    let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
     let (pairs, current) = (truth.latencies().pairs(truth.id()), truth.tables().settings().timing);
-    timing::may_follow(profile, current, &pairs, &electorate(truth, directory), name)
+    timing::may_follow(profile, current, &pairs, &electorate(truth, master_list), name)
 }
 
 /// The fastest profile that fits, for an operator who leaves it to measuring.
-pub fn measured_profile(truth: &Truth, directory: &Directory) -> Option<Profile> {
-    let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, directory))?;
-    check_profile(truth, directory, measured).is_ok().then_some(measured)
+pub fn measured_profile(truth: &Truth, master_list: &MasterList) -> Option<Profile> {
+    let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, master_list))?;
+    check_profile(truth, master_list, measured).is_ok().then_some(measured)
 }
 
 /// The cluster as a forecast sees it.
-pub fn members(truth: &Truth, directory: &Directory, minions: impl Fn(MasterId) -> u64) -> Vec<forecast::Member> {
+pub fn members(truth: &Truth, master_list: &MasterList, minions: impl Fn(MasterId) -> u64) -> Vec<forecast::Member> {
     let status = truth.status();
     let held = |id: MasterId| status.members.iter().find(|member| member.id == id);
     let member = |record: &saltern_wire::master::MasterRecord| forecast::Member {
@@ -232,7 +232,7 @@ pub fn members(truth: &Truth, directory: &Directory, minions: impl Fn(MasterId) 
         reachable: held(record.id).is_some_and(|member| member.reachable),
         minions: minions(record.id),
     };
-    directory.masters.iter().map(member).collect()
+    master_list.masters.iter().map(member).collect()
 }
 
 /// Every known latency, by pair.

@@ -161,7 +161,7 @@ impl World {
 
     fn change(&mut self, host: Host, change: MemberChange) {
         let ask = move |request| Ask::Change {
-            change: MemberRequest { change, master: host.name(), directory: None, dry_run: false },
+            change: MemberRequest { change, master: host.name(), master_list: None, dry_run: false },
             request,
         };
         self.joining.take(Errand::Ask(Box::new(ask)));
@@ -290,9 +290,9 @@ impl World {
             let open = master.open.borrow();
             let (_, truth) = open.as_ref()?;
             let listed: BTreeSet<_> = {
-                let directory = truth.tables().directory()?;
-                let directory = directory.peek().ok()?;
-                directory
+                let master_list = truth.tables().master_list()?;
+                let master_list = master_list.peek().ok()?;
+                master_list
                     .masters
                     .iter()
                     .filter(|master| master.state != MasterState::Joining)

@@ -492,9 +492,9 @@ impl World {
         self.masters.iter().all(|master| {
             let open = master.open.borrow();
             let Some((_, truth)) = open.as_ref() else { return false };
-            let directory = truth.tables().directory().and_then(|signed| signed.peek().ok());
-            let active = directory.map_or(0, |directory| {
-                directory.masters.iter().filter(|master| master.state == MasterState::Active).count()
+            let master_list = truth.tables().master_list().and_then(|signed| signed.peek().ok());
+            let active = master_list.map_or(0, |master_list| {
+                master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
             });
             let members = truth.group().leader_state();
             let voters_wanted = self.masters.len().min(VOTERS_MAX);

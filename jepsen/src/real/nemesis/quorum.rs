@@ -60,7 +60,7 @@ impl Nemesis for Quorum {
         ensure!(applied.status.success(), "{}", said(&applied));
         testbed.start(survivor)?;
         let status = testbed.cluster.wait_for_serving(survivor, UP_TIMEOUT).await?;
-        let generation = status.directory.0;
+        let generation = status.master_list.0;
         self.seen =
             (generation > 1).then(|| format!("{} serves alone in generation {generation}", testbed.name(survivor)));
         drop(rest);

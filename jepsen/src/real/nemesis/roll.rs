@@ -58,7 +58,7 @@ impl Nemesis for Roll {
 /// Asks for a change of one master, again and again until the group has followed.
 pub async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
     let name = testbed.name(number);
-    let request = MemberRequest { change, master: name.clone(), directory: None, dry_run: false };
+    let request = MemberRequest { change, master: name.clone(), master_list: None, dry_run: false };
     let end = testbed.site.now() + 2 * UP_TIMEOUT;
     let mut last = String::from("nothing");
     while testbed.site.now() < end {

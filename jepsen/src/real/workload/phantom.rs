@@ -57,7 +57,7 @@ impl Phantoms {
             let attach = Attach {
                 version: env!("CARGO_PKG_VERSION").into(),
                 incarnation: phantom.incarnation,
-                directory: None,
+                master_list: None,
                 facts_digest: [0; 32],
                 credit: false,
                 role: SessionRole::default(),

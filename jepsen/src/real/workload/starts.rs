@@ -22,7 +22,7 @@ const SIZES: [usize; 8] = [0, 0, 40, 200, 1_000, 4_000, 60_000, 300_000];
 /// How long a job takes after it has left its mark, in seconds: some are under way when their minion is struck.
 const TAKES: [&str; 4] = ["0", "0", "0.2", "0.6"];
 
-/// The directory of a run that holds an [`execution_log`] for each batched job, named `TOKEN.SIZE`.
+/// The master list of a run that holds an [`execution_log`] for each batched job, named `TOKEN.SIZE`.
 pub const BATCH_LOGS: &str = "batches";
 
 /// The size of a batch. A job has at most two minions, so only a batch of one holds a minion back.

@@ -220,7 +220,7 @@ async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception
     fixture.suffers("the MANIFEST of the tables", 1, |data| flip(&manifest(&tables(data)?)?, 500)).await?;
     fixture.suffers("a bit in a table file", 2, |data| flip(&newest(&tables(data)?, ".sst")?, 300)).await?;
 
-    // The first master's credentials name no other master; it finds its peers by the directory that it kept.
+    // The first master's credentials name no other master; it finds its peers by the master list that it kept.
     fixture.write(&[0, 1, 2], 10).await?;
     fixture.holds(0).await?;
     fixture.world.kill_master(0)?;

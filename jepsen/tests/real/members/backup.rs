@@ -157,7 +157,7 @@ async fn check_restored(
     let states: Vec<_> = cancelled.missing.iter().map(|missing| missing.state).collect();
     ensure!(states == [Progress::Cancelled], "{cancelled:?}");
     let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
-    ensure!(status.directory.0 == 1001 && status.jobs_open == 0, "{status:?}");
+    ensure!(status.master_list.0 == 1001 && status.jobs_open == 0, "{status:?}");
     Ok(())
 }
 

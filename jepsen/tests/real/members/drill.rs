@@ -342,7 +342,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
         world.cluster.client(number).post::<_, DrillView>("/v1/drill", &word).await?;
     }
     let (change, master) = (MemberChange::Drain, "master-3".to_owned());
-    let request = MemberRequest { change, master, directory: None, dry_run: false };
+    let request = MemberRequest { change, master, master_list: None, dry_run: false };
     client.post::<_, MemberAnswer>("/v1/cluster/members", &request).await?;
     key_becomes(&world, KeyState::Accepted).await?;
     let undrained = |status: &Value| {

@@ -225,14 +225,14 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     Ok(())
 }
 
-/// Both plan upon the same directory; one wins, the other hears it and has changed nothing.
+/// Both plan upon the same master list; one wins, the other hears it and has changed nothing.
 async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     let leader = fixture.leader().await?;
     let others: Vec<usize> = fixture.members.iter().copied().filter(|number| *number != leader).collect();
-    let request = |fixture: &Fixture, number: usize, directory, dry_run| MemberRequest {
+    let request = |fixture: &Fixture, number: usize, master_list, dry_run| MemberRequest {
         change: MemberChange::Demote,
         master: fixture.name(number),
-        directory,
+        master_list,
         dry_run,
     };
     // A master that has just begun to vote is entered as active: a change that neither of the two made.
@@ -242,7 +242,7 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     for number in &others {
         let body = request(fixture, *number, None, true);
         let answer = fixture.client().post::<_, MemberAnswer>("/v1/cluster/members", &body).await?;
-        planned.push(answer.value.plan.directory);
+        planned.push(answer.value.plan.master_list);
     }
     ensure!(planned[0] == planned[1], "both look at the same masters: {planned:?}");
     let change = async |at: usize| {

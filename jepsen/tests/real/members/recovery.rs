@@ -148,7 +148,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     // It serves with everything that it held, the unanswered write as well, and its minions come back.
     world.start_master(survivor)?;
     let status = world.cluster.wait_for_serving(survivor, SETTLE).await?;
-    ensure!(status.directory == (2, 1) && status.members.len() == 1, "{status:?}");
+    ensure!(status.master_list == (2, 1) && status.members.len() == 1, "{status:?}");
     ensure!(status.cluster.to_string() == cluster && status.ca_fingerprint.to_string() == world.cluster.ca_fingerprint);
     let mut client = world.cluster.client(survivor);
     let settings = client.get::<Value>("/v1/config", "").await?.value;
@@ -203,7 +203,7 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
     let view = jobs::run(&mut world.cluster.client(lost[0]), &command, SETTLE).await?;
     ensure!(view.returns.is_empty() && view.missing.len() == 2, "minions obeyed lost masters: {view:?}");
     ensure!(!mark.exists(), "a lost master's job ran");
-    // It goes on, and shows them the directory of the newer generation: they end by themselves.
+    // It goes on, and shows them the master list of the newer generation: they end by themselves.
     world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.thaw();
     for number in lost {
         let process = world.cluster.fleet.masters[*number].process.as_mut().context("it was started")?;

@@ -90,7 +90,7 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
     // The remedy depends on the peers that the master has written down.
     eventually(async || {
         let held = Credentials::load(&SystemDisk, &world.cluster.fleet.masters[2].data())?;
-        let masters = held.directory.verify(&held.ca)?.masters.clone();
+        let masters = held.master_list.verify(&held.ca)?.masters.clone();
         anyhow::ensure!(masters.iter().all(|master| master.state == MasterState::Active), "{masters:?}");
         Ok(())
     })

@@ -2,7 +2,7 @@
 //! other runs on every minion: none of their returns is lost, and none comes twice.
 //!
 //! The minions are a swarm, which counts by itself how often each job began on each minion. They are told of three masters; of the
-//! fourth one they hear from the directory.
+//! fourth one they hear from the master list.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{CALM, SETTLE, World, faults, said, swarm};

@@ -50,7 +50,7 @@ async fn remove(world: &mut World, number: usize) -> anyhow::Result<()> {
 /// Forwards `command` to the leader with the key of `hostile`, in the name of master 1.
 async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Applied> {
     let mesh = Mesh::new(Arc::new(TlsMesh::of(hostile)?));
-    mesh.learn(&hostile.directory.peek()?);
+    mesh.learn(&hostile.master_list.peek()?);
     let proposal =
         Box::new(Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None });
     let request = Request::Propose { proposal, bulk: false, deadline_ms: 10_000 };
@@ -83,7 +83,7 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
         secret_check: vec![1],
         ca: Some(hostile.identity.public_key()),
         level: 1,
-        directory: hostile.directory.clone(),
+        master_list: hostile.master_list.clone(),
     };
     for command in [Command::Secret(share), Command::Master(force_new_cluster)] {
         let refused = forward(&hostile, command).await?.err().context("it was carried out")?;

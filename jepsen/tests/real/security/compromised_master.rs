@@ -54,7 +54,7 @@ impl Insider {
         let credentials = load(world, number)?;
         let mesh = Mesh::new(Arc::new(TlsMesh::of(&credentials)?));
         // The master that joined last knows all others.
-        mesh.learn(&load(world, world.cluster.fleet.masters.len() - 1)?.directory.peek()?);
+        mesh.learn(&load(world, world.cluster.fleet.masters.len() - 1)?.master_list.peek()?);
         Ok(Self { secrets: [*credentials.state_secret].into(), credentials, mesh })
     }
 
@@ -93,13 +93,13 @@ impl Insider {
     /// Returns at least one request of every kind. They ask `leader` to lead. The rejoin comes last, and succeeds if `as_master` is
     /// the stolen master.
     fn attacks(&self, leader: MasterId, as_master: MasterId) -> Result<Vec<Request>> {
-        let Credentials { master, identity, directory, shares, name, .. } = &self.credentials;
+        let Credentials { master, identity, master_list, shares, name, .. } = &self.credentials;
         let (in_force, _) = shares.newest().context("the disk has a share")?;
         let secret_hash = *blake3::hash(OWN_TOKEN.as_bytes()).as_bytes();
         let (sleeper, _) = self.machine("sleeper", 1);
         let (successor, successor_key) = self.machine(name, 2);
         let secret_check = check_of(&[1; 32], &SystemEntropy);
-        let drawn = DrawnSecret::new(1, secret_check.clone(), &directory.peek()?, *master, identity);
+        let drawn = DrawnSecret::new(1, secret_check.clone(), &master_list.peek()?, *master, identity);
         let finish = Finish { number: 1, wanted: Signable::Certificate(*master), commitments: BTreeMap::new() };
         let presence = PresenceUpdate {
             congestion_refusal: None,

@@ -88,7 +88,7 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
     let places = |status: &ClusterStatus| -> Vec<_> {
         status.members.iter().map(|member| (member.name.clone(), member.endpoints.clone())).collect()
     };
-    assert_eq!((places(&after), after.directory, after.quorum), (places(&before), before.directory, true));
+    assert_eq!((places(&after), after.master_list, after.quorum), (places(&before), before.master_list, true));
     let pinged = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20)).await?;
     assert_eq!(pinged.returns.len(), 1);
 

@@ -113,7 +113,7 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
     let attach = Attach {
         version: "0".into(),
         incarnation: 1,
-        directory: None,
+        master_list: None,
         facts_digest: [0; 32],
         credit: false,
         role: SessionRole::default(),

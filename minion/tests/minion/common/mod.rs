@@ -22,7 +22,7 @@ use saltern_wire::id::{Ordinal, Revision};
 use saltern_wire::io::{Address, Disk, Io, Link, Transport};
 use saltern_wire::job::{Job, Outcome, Recorded};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
-use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::session::{Answer, Call, Grant, KeyStatus, CallError, ToMaster, ToMinion};
 use saltern_wire::target::{Target, TargetKind};
@@ -42,7 +42,7 @@ pub struct Cluster {
     pub network: MemoryNetwork,
     pub truth: Arc<Mutex<Truth>>,
     pub standing: watch::Sender<KeyStatus>,
-    pub directory: watch::Sender<Signed<Directory>>,
+    pub master_list: watch::Sender<Signed<MasterList>>,
     ca: Identity,
     token: CancellationToken,
     clock: SystemClock,
@@ -124,13 +124,13 @@ impl Cluster {
 
     fn on(wiring: Wiring, network: MemoryNetwork, masters: &[u64]) -> Self {
         let ca = Identity::from_seed([1; 32]);
-        let directory = signed_directory(&ca, 1, 1, masters, &wiring);
+        let master_list = signed_master_list(&ca, 1, 1, masters, &wiring);
         Self {
             wiring,
             network,
             truth: Arc::default(),
             standing: watch::channel(KeyStatus::Accepted { ordinal: ORDINAL }).0,
-            directory: watch::channel(directory).0,
+            master_list: watch::channel(master_list).0,
             ca,
             token: CancellationToken::new(),
             clock: SystemClock::new(),
@@ -142,14 +142,14 @@ impl Cluster {
         self.truth.lock()
     }
 
-    /// Publishes a directory with these masters.
-    pub fn publish_directory(&self, generation: u64, version: u64, masters: &[u64]) {
-        self.directory.send_replace(signed_directory(&self.ca, generation, version, masters, &self.wiring));
+    /// Publishes a master list with these masters.
+    pub fn publish_master_list(&self, generation: u64, version: u64, masters: &[u64]) {
+        self.master_list.send_replace(signed_master_list(&self.ca, generation, version, masters, &self.wiring));
     }
 
-    /// A later directory with these masters, which no master tells by itself.
-    pub fn next_directory(&self, masters: &[u64]) -> ToMinion {
-        ToMinion::Directory(signed_directory(&self.ca, 1, 2, masters, &self.wiring))
+    /// A later master list with these masters, which no master tells by itself.
+    pub fn next_master_list(&self, masters: &[u64]) -> ToMinion {
+        ToMinion::MasterList(signed_master_list(&self.ca, 1, 2, masters, &self.wiring))
     }
 
     /// Starts master `id` on host `m<id>`, certified by the cluster's CA.
@@ -180,7 +180,7 @@ impl Cluster {
         let world = World {
             truth: self.truth.clone(),
             standing: self.standing.subscribe(),
-            directory: self.directory.subscribe(),
+            master_list: self.master_list.subscribe(),
             ca: self.ca.clone(),
             publisher: publisher.clone(),
             credentials,
@@ -200,7 +200,7 @@ impl Cluster {
             (self.truth.clone(), master),
             publisher,
             say.subscribe(),
-            self.directory.subscribe(),
+            self.master_list.subscribe(),
             self.clock.clone(),
             token.clone(),
         ));
@@ -288,13 +288,13 @@ impl Cluster {
     }
 }
 
-fn signed_directory(
+fn signed_master_list(
     ca: &Identity,
     generation: u64,
     version: u64,
     masters: &[u64],
     wiring: &Wiring,
-) -> Signed<Directory> {
+) -> Signed<MasterList> {
     let record = |id: &u64| {
         let (master, name, public_key) = (MasterId(*id), host(*id), identity_of(*id).public_key());
         let certificate = Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
@@ -314,7 +314,7 @@ fn signed_directory(
         }
     };
     let masters = masters.iter().map(record).collect();
-    Signed::new(&Directory { cluster: CLUSTER, generation, version, masters, succeeds: vec![], retired: vec![] }, ca)
+    Signed::new(&MasterList { cluster: CLUSTER, generation, version, masters, succeeds: vec![], retired: vec![] }, ca)
 }
 
 impl Master {
@@ -357,7 +357,7 @@ impl Master {
 struct World {
     truth: Arc<Mutex<Truth>>,
     standing: watch::Receiver<KeyStatus>,
-    directory: watch::Receiver<Signed<Directory>>,
+    master_list: watch::Receiver<Signed<MasterList>>,
     ca: Identity,
     publisher: Arc<Mutex<Publisher>>,
     credentials: MasterCredentials,
@@ -404,7 +404,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
     }
     let mut said = Vec::new();
     world.standing.mark_changed();
-    world.directory.mark_changed();
+    world.master_list.mark_changed();
     let mut granted = false;
     let mut credit: Option<usize> = None;
     loop {
@@ -414,8 +414,8 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
             }
         }
         tokio::select! {
-            Ok(()) = world.directory.changed() => {
-                said.push(ToMinion::Directory(world.directory.borrow_and_update().clone()));
+            Ok(()) = world.master_list.changed() => {
+                said.push(ToMinion::MasterList(world.master_list.borrow_and_update().clone()));
             }
             Ok(()) = world.standing.changed(), if world.lame() != Some(Lame::Mute) => {
                 let standing = *world.standing.borrow_and_update();
@@ -483,7 +483,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                             sequence: 0,
                             newest_job: None,
                             time: LogicalTime::from_unix_micros(1_795_392_390_000_000),
-                            directory: (1, 1),
+                            master_list: (1, 1),
                             quorum: true,
                             reconnect_window_ms: 0,
                             next_ms: 500,
@@ -494,10 +494,10 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                 }
                 Ok(ToMaster::Enrol(_)) => {}
                 Ok(ToMaster::AskNewest { nonce }) => {
-                    let held = world.directory.borrow().peek().expect("whole");
-                    let (cluster, directory) = (held.cluster, (held.generation, held.version));
+                    let held = world.master_list.borrow().peek().expect("whole");
+                    let (cluster, master_list) = (held.cluster, (held.generation, held.version));
                     let nonces = NonceTree::new(&[nonce]).root();
-                    let newest = Newest { cluster, directory, nonces, age_seconds_max: 24 * 3600 };
+                    let newest = Newest { cluster, master_list, nonces, age_seconds_max: 24 * 3600 };
                     let newest = Signed::new(&newest, &world.ca);
                     said.append(&mut world.truth.lock().before_proof);
                     said.push(ToMinion::Newest(FreshnessProof { newest, leaf: 0, beside: Vec::new() }));
@@ -573,7 +573,7 @@ async fn run_fanout(
     (truth, id): (Arc<Mutex<Truth>>, MasterId),
     publisher: Arc<Mutex<Publisher>>,
     mut says: broadcast::Receiver<Said>,
-    directory: watch::Receiver<Signed<Directory>>,
+    master_list: watch::Receiver<Signed<MasterList>>,
     clock: SystemClock,
     token: CancellationToken,
 ) {
@@ -584,7 +584,7 @@ async fn run_fanout(
             () = token.cancelled() => return,
             () = tokio::time::sleep(Duration::from_millis(500)) => {
                 sequence += 1;
-                let newest = directory.borrow().peek().expect("a directory");
+                let newest = master_list.borrow().peek().expect("a directory");
                 let (quorum, level) = {
                     let truth = truth.lock();
                     (truth.lame.get(&id) != Some(&Lame::NoQuorum), truth.level)
@@ -594,7 +594,7 @@ async fn run_fanout(
                     sequence,
                     newest_job: None,
                     time: LogicalTime::from_unix_micros(1_795_392_390_000_000).plus(clock.monotonic()),
-                    directory: (newest.generation, newest.version),
+                    master_list: (newest.generation, newest.version),
                     quorum,
                     reconnect_window_ms: 0,
                     next_ms: 500,

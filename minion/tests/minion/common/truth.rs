@@ -37,7 +37,7 @@ pub struct Truth {
     pub lame: BTreeMap<MasterId, Lame>,
     /// What masters with a queue tell the next ones who come, one each.
     pub slots: Vec<(MasterId, Slot)>,
-    /// What a master says before it proves that its directory is the newest.
+    /// What a master says before it proves that its master list is the newest.
     pub before_proof: Vec<ToMinion>,
     /// Why the minion cannot reach a fan-out, according to its last report.
     pub fanout_error: Option<String>,

@@ -90,7 +90,7 @@ async fn the_doctor_counts_what_is_wrong() {
     });
     let status = json!({
         "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": false, "failure_tolerance": 0, "leader": null,
-        "term": 2, "members": [member], "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1, "directory": [1, 4],
+        "term": 2, "members": [member], "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1, "master_list": [1, 4],
     });
     let minions = json!({"minions": [], "masters_heard": 1, "masters_all": 1});
     let script = move |asked: &crate::master::Asked| {

@@ -208,7 +208,7 @@ fn status() -> Reply {
     });
     let status = json!({
         "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 0, "leader": "vm_master",
-        "term": 2, "members": [member], "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1, "directory": [1, 4],
+        "term": 2, "members": [member], "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1, "master_list": [1, 4],
     });
     Reply::Json(200, json!({"revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "vm_master", "value": status}))
 }

@@ -60,7 +60,7 @@ pub struct Report {
     pub forecast: Option<Forecast>,
     /// The program of every master, and of this one under `saltern`.
     pub versions: BTreeMap<String, String>,
-    /// A digest of the cluster's settings and of its directory.
+    /// A digest of the cluster's settings and of its master list.
     pub digest: String,
     /// What the choice of canaries was drawn from.
     pub seed: u64,

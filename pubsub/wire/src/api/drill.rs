@@ -290,7 +290,7 @@ pub struct DrillView {
     /// Room on its disk, in hundredths of the reserve.
     #[serde(default)]
     pub free_space_percent: u64,
-    /// A digest of all replicated settings but the canary, and of the directory's version: two reports with the same are of
+    /// A digest of all replicated settings but the canary, and of the master list's version: two reports with the same are of
     /// the same configuration.
     #[serde(default)]
     pub digest: String,

@@ -4,7 +4,7 @@ use crate::codec::encode;
 use crate::crypto::{Fingerprint, Identity, PublicKey, Signature, SignatureError, Signed};
 use crate::id::{ClusterId, MasterId};
 use crate::io::Address;
-use crate::master::{Certificate, Directory, Endpoints};
+use crate::master::{Certificate, MasterList, Endpoints};
 use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -128,8 +128,8 @@ pub struct JoinGrant {
     pub certificate: Signed<Certificate>,
     /// The state secret, 64 hexadecimal digits.
     pub state_secret: String,
-    /// The directory with it inside.
-    pub directory: Signed<Directory>,
+    /// The master list with it inside.
+    pub master_list: Signed<MasterList>,
     /// The cluster's feature level: a joiner whose build does not know it goes no further.
     pub level: u32,
 }

@@ -7,7 +7,7 @@
 //!   GET  /v1/cluster/secrets                             → Answer<SecretsView>
 //! ```
 //!
-//! A request with `dry_run` changes nothing and says what it would do. The other one names the directory that the plan was
+//! A request with `dry_run` changes nothing and says what it would do. The other one names the master list that the plan was
 //! made upon: if the masters changed meanwhile it is refused, and the operator looks again.
 
 use crate::id::MasterId;
@@ -51,9 +51,9 @@ pub struct MemberRequest {
     pub change: MemberChange,
     /// To whom: a name, or a number.
     pub master: String,
-    /// The (generation, version) of the directory that the plan was made upon. Without one, whatever stands now counts.
+    /// The (generation, version) of the master list that the plan was made upon. Without one, whatever stands now counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub directory: Option<(u64, u64)>,
+    pub master_list: Option<(u64, u64)>,
     /// Whether only to say what would be done.
     #[serde(default)]
     pub dry_run: bool,
@@ -68,8 +68,8 @@ pub struct MemberPlan {
     pub master: MasterId,
     /// Its name.
     pub name: String,
-    /// The (generation, version) of the directory that this was worked out upon.
-    pub directory: (u64, u64),
+    /// The (generation, version) of the master list that this was worked out upon.
+    pub master_list: (u64, u64),
     /// What will be done, in order. Empty: nothing, it is so already.
     pub steps: Vec<String>,
     /// What an operator should know before.
@@ -130,7 +130,7 @@ pub struct SecretsView {
     pub wanted: u64,
     /// Masters that are known to hold the one in force, by name.
     pub holders: Vec<String>,
-    /// Masters of the directory that are not known to hold it yet: they ask for it as soon as they are reached.
+    /// Masters of the master list that are not known to hold it yet: they ask for it as soon as they are reached.
     pub missing: Vec<String>,
     /// Masters that were reported for dealing a wrong part of the CA's key.
     #[serde(default)]

@@ -451,8 +451,8 @@ pub struct ClusterStatus {
     pub coverage: Option<Coverage>,
     /// Open jobs.
     pub jobs_open: u64,
-    /// Orders masters' directories.
-    pub directory: (u64, u64),
+    /// Orders masters' master lists.
+    pub master_list: (u64, u64),
     /// The cluster's feature level: it rises once every voter runs a version that knows the next one.
     pub level: u32,
     /// What the scheduled backups of the answering master came to, if it makes any.

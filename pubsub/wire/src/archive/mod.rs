@@ -81,7 +81,7 @@ pub struct ArchiveHead {
     pub time: LogicalTime,
     /// The master that wrote it.
     pub by: MasterId,
-    /// The masters of the directory.
+    /// The masters of the master list.
     pub members: Vec<ArchiveMember>,
 }
 

@@ -350,7 +350,7 @@ mod tests {
             sequence,
             newest_job: None,
             time: LogicalTime::ZERO,
-            directory: (1, 1),
+            master_list: (1, 1),
             quorum: true,
             reconnect_window_ms: 1_000,
             next_ms: 5_000,

@@ -78,8 +78,9 @@ pub struct Keepalive {
     pub newest_job: Option<JobId>,
     /// The truth's time.
     pub time: LogicalTime,
-    /// The (generation, version) of the newest directory.
-    pub directory: (u64, u64),
+    /// The (generation, version) of the newest master list.
+    #[serde(rename = "directory")]
+    pub master_list: (u64, u64),
     /// Whether the master has had contact to a majority within its lease.
     pub quorum: bool,
     /// Milliseconds over which minions spread when this master dies.

@@ -133,11 +133,11 @@ fn raft(registry: &mut Registry, api: &Api) {
     count(registry, "raft_learners", "Masters that follow without a vote", (status.members.len() - voters) as u64);
     let help = "How many more voting masters may die before writes stop, as this master sees it";
     count(registry, "failure_tolerance", help, u64::from(crate::routes::cluster::failure_tolerance(&status)));
-    let directory = api.directory();
+    let master_list = api.master_list();
     let reachable: Family<Peer, Gauge> = Family::default();
     let round_trip: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
     for member in status.members.iter().filter(|member| member.id != api.truth.id()) {
-        let label = Peer { peer: saltern_wire::master::master_name(directory.as_ref(), member.id) };
+        let label = Peer { peer: saltern_wire::master::master_name(master_list.as_ref(), member.id) };
         reachable.get_or_create(&label).set(i64::from(member.reachable));
         if let Some(micros) = member.round_trip_us {
             round_trip.get_or_create(&label).set(Duration::from_micros(micros).as_secs_f64());

@@ -70,7 +70,7 @@ async fn a_faulty_signer_that_answers_first_spoils_one_attempt_at_most() {
         (Fault::WrongPart, Some(ThresholdError::WrongPart(FAULTY).to_string())),
         (Fault::MalformedCommitment, None),
     ] {
-        let (three, wanted) = (Three::with(fault), Signable::Directory(1, 2));
+        let (three, wanted) = (Three::with(fault), Signable::MasterList(1, 2));
         let mut coordinator = Coordinator { rounds: &three, wanted: &wanted, failures: BTreeMap::new() };
         assert_eq!(coordinator.attempt(&three.key, &three.holders, MESSAGE).await.err(), first, "{fault:?}");
         let signature = coordinator.attempt(&three.key, &three.holders, MESSAGE).await.expect("the others sign");

@@ -176,7 +176,7 @@ impl Table {
         }
     }
 
-    /// The other masters are now exactly these. Seats of a master that left the directory go with it.
+    /// The other masters are now exactly these. Seats of a master that left the master list go with it.
     pub fn set_peers(&mut self, masters: &BTreeSet<MasterId>, now: Duration) {
         self.peers.retain(|id, _| masters.contains(id));
         for id in masters.iter().filter(|id| **id != self.own) {

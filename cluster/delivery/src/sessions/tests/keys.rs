@@ -31,8 +31,8 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     scene.masters[1].truth.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
     let KeyStatus::Accepted { ordinal } = minion.key_status().await else { panic!("it is accepted") };
     assert_eq!(scene.masters[0].truth.replica().tables().ordinal_of(&id("web-1")), Some(ordinal));
-    let Some(ToMinion::Directory(directory)) = minion.next().await else { panic!("the directory comes first") };
-    assert_eq!(directory.verify(&ca().public_key()).expect("signed by the CA").masters.len(), 2);
+    let Some(ToMinion::MasterList(master_list)) = minion.next().await else { panic!("the master list comes first") };
+    assert_eq!(master_list.verify(&ca().public_key()).expect("signed by the CA").masters.len(), 2);
     let grant = minion.granted().await;
     assert_eq!(grant.address, Address::new("m1", 4505));
     scene.subscribe(0, "web-1", &grant).await;

@@ -269,7 +269,7 @@ impl Minion {
         let attach = Attach {
             version: "1.0".into(),
             incarnation,
-            directory: None,
+            master_list: None,
             facts_digest: [0; 32],
             credit: true,
             role,

@@ -38,7 +38,7 @@ async fn come(network: MemoryNetwork, clock: Arc<dyn saltern_wire::io::Clock>, n
     let attach = Attach {
         version: "1.0".into(),
         incarnation: 1,
-        directory: None,
+        master_list: None,
         facts_digest: [0; 32],
         credit: false,
         role: SessionRole::default(),

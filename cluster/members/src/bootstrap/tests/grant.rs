@@ -29,7 +29,7 @@ use saltern_wire::api::{
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, Signature};
 use saltern_wire::io::Address;
-use saltern_wire::master::{Directory, MasterState};
+use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
 use std::path::Path;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub(super) struct FirstMaster {
     pub(super) state: Arc<Tables>,
     pub(super) credentials: Credentials,
     next: Mutex<u64>,
-    /// Applied just before the next directory that is proposed: another change that came first.
+    /// Applied just before the next master list that is proposed: another change that came first.
     overtake: Mutex<Option<Command>>,
     effects: broadcast::Sender<Arc<AppliedEntry>>,
 }
@@ -80,8 +80,8 @@ impl FirstMaster {
         Committed { revision: entry.revision, time: entry.time, applied: entry.applied }
     }
 
-    pub(super) fn directory(&self) -> Directory {
-        let signed = self.state.directory().expect("bootstrapped");
+    pub(super) fn master_list(&self) -> MasterList {
+        let signed = self.state.master_list().expect("bootstrapped");
         signed.verify(&self.credentials.ca).expect("signed by the CA").into_inner()
     }
 
@@ -207,11 +207,11 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
         names(&home.path().join("m2")),
         ["api.token", "applied-settings.json", "ca.pem", "identity.key", "master.json", "state.secret", "tls.pem"]
     );
-    let directory = first_master.directory();
+    let master_list = first_master.master_list();
     let states: Vec<_> =
-        directory.masters.iter().map(|master| (master.id, master.name.as_str(), master.state)).collect();
+        master_list.masters.iter().map(|master| (master.id, master.name.as_str(), master.state)).collect();
     assert_eq!(states, [(MasterId(1), "m1", MasterState::Active), (MasterId(2), "m2", MasterState::Joining)]);
-    assert_eq!(credentials.directory.peek().expect("whole").version, directory.version);
+    assert_eq!(credentials.master_list.peek().expect("whole").version, master_list.version);
 
     // A name that is taken is refused without using the token up, and nothing stays behind.
     let other = home.path().join("other");
@@ -227,26 +227,26 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 }
 
 #[tokio::test]
-async fn a_join_that_loses_the_race_for_the_directory_builds_it_anew() {
+async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
     let home = tempfile::tempdir().expect("a folder");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
     let address = serve(&first_master, &tasks, &stop).await;
     let token = first_master.token(1, vec![address]).await;
 
-    // Another change of the directory, of the next version, is applied between the joiner's two proposals: by then this
-    // join has the id and has read the directory that is now old.
-    let mut next = first_master.directory();
+    // Another change of the master list, of the next version, is applied between the joiner's two proposals: by then this
+    // join has the id and has read the master list that is now old.
+    let mut next = first_master.master_list();
     next.version += 1;
     next.masters[0].weight = 50;
-    let directory = first_master.authority().sign_directory(&next);
-    let change = Command::Master(MasterCommand::Directory { directory });
+    let master_list = first_master.authority().sign_master_list(&next);
+    let change = Command::Master(MasterCommand::MasterList { master_list });
     *first_master.overtake.lock() = Some(change);
 
     join_as("m2", home.path(), &token).await.expect("joined");
-    let directory = first_master.directory();
-    assert_eq!((directory.version, directory.masters[0].weight), (3, 50), "neither change is lost");
-    assert_eq!(directory.masters[1].name, "m2");
+    let master_list = first_master.master_list();
+    assert_eq!((master_list.version, master_list.masters[0].weight), (3, 50), "neither change is lost");
+    assert_eq!(master_list.masters[1].name, "m2");
     stop.cancel();
 }
 
@@ -272,17 +272,17 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
     // It moved before it ever ran.
     let moved = Joiner { region: "us".into(), endpoints: config(&home.path().join("m2")).endpoints(), ..joiner };
     ask(moved.clone()).await.expect("granted again");
-    let mut next = first_master.directory();
+    let mut next = first_master.master_list();
     assert_eq!(next.masters[1].endpoints, moved.endpoints);
 
     // It has caught up: its own key and token change nothing any more.
     next.version += 1;
     next.masters[1].state = MasterState::Active;
-    let command = Command::Master(MasterCommand::Directory { directory: first_master.authority().sign_directory(&next) });
+    let command = Command::Master(MasterCommand::MasterList { master_list: first_master.authority().sign_master_list(&next) });
     first_master.propose(ProposeRequest::control(command)).await.expect("written").applied.expect("in place");
     let failure = ask(joiner_of(home.path(), "m2", &own)).await.expect_err("it serves");
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
-    assert_eq!(first_master.directory(), next);
+    assert_eq!(first_master.master_list(), next);
 }
 
 #[tokio::test]
@@ -299,7 +299,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
     };
     let (first, _) = ask(&joiner, &own, &token.secret, 11).await.expect("granted");
     let (again, _) = ask(&joiner, &own, &token.secret, 12).await.expect("granted again");
-    assert_eq!((first.master, &first.directory), (again.master, &again.directory));
+    assert_eq!((first.master, &first.master_list), (again.master, &again.master_list));
 
     for (change, words) in [
         (Joiner { name: "No Name".into(), ..joiner.clone() }, "is not a name"),

@@ -52,7 +52,7 @@ fn init_makes_a_folder_that_run_can_start_from() {
     assert_eq!(token.len(), 64);
 
     let proposal = pending(&SystemDisk, &folder).expect("read").expect("pending");
-    let Command::Master(MasterCommand::Bootstrap { ca, secret_check, directory, settings, .. }) = proposal.command else {
+    let Command::Master(MasterCommand::Bootstrap { ca, secret_check, master_list, settings, .. }) = proposal.command else {
         panic!("the first command bootstraps the cluster")
     };
     assert!(settings.auto_accept, "the configuration seeds the settings");
@@ -61,8 +61,8 @@ fn init_makes_a_folder_that_run_can_start_from() {
     assert_eq!(credentials.ring.in_force(&authority), Some(credentials.state_secret.clone()));
     let (_, whole) = credentials.shares.newest().expect("the first master holds all of the CA's key");
     assert_eq!(Share::from_bytes(&whole).expect("a share").public_key(), ca);
-    let directory = directory.verify(&ca).expect("signed");
-    let states: Vec<_> = directory.masters.iter().map(|master| (master.id, master.state)).collect();
+    let master_list = master_list.verify(&ca).expect("signed");
+    let states: Vec<_> = master_list.masters.iter().map(|master| (master.id, master.state)).collect();
     assert_eq!(states, [(MasterId(1), MasterState::Active)]);
 
     settle(&SystemDisk, &folder).expect("settled");

@@ -33,7 +33,7 @@ struct Peer {
 #[async_trait::async_trait]
 impl MeshService for Peer {
     fn admits(&self, master: MasterId) -> bool {
-        self.first_master.directory().master(master).is_some()
+        self.first_master.master_list().master(master).is_some()
     }
     fn hears_out(&self, master: MasterId) -> bool {
         self.first_master
@@ -122,8 +122,8 @@ impl Stage {
     }
 
     fn ids(&self) -> Vec<(u64, String)> {
-        let directory = self.peer.first_master.directory();
-        directory.masters.iter().map(|master| (master.id.0, master.name.clone())).collect()
+        let master_list = self.peer.first_master.master_list();
+        master_list.masters.iter().map(|master| (master.id.0, master.name.clone())).collect()
     }
 
     /// The folder is whole, belongs to `master`, and holds nothing of what was doubted.
@@ -151,7 +151,7 @@ async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_dou
     assert!(unreached.exit_code() == 69 && unreached.to_string().contains("m1"), "{unreached}");
     assert!(stage.folder().join("log").exists() && stage.folder().join(QUARANTINE_FILE).exists(), "nothing is moved");
 
-    // The first answer is lost after the truth has given the id and the directory names it: the old certificate is heard
+    // The first answer is lost after the truth has given the id and the master list names it: the old certificate is heard
     // out once more, and the same key finds the same id.
     stage.listen().await;
     let lost = stage.rejoin_on(&SystemDisk).await.expect_err("the answer was lost");
@@ -170,7 +170,7 @@ async fn a_master_that_is_alone_is_told_to_restore_a_backup() {
     let config = config(&home.path().join("m1"));
     let alone = rejoin(&config, true, &SystemDisk, &SystemEntropy, &SystemClock::new()).await.expect_err("alone");
     assert!(alone.exit_code() == 69 && alone.to_string().contains("Restore a backup"), "{alone}");
-    assert_eq!(first_master.directory().masters.len(), 1);
+    assert_eq!(first_master.master_list().masters.len(), 1);
 }
 
 #[tokio::test]
@@ -181,7 +181,7 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
     let old = Credentials::load(&SystemDisk, &stage.folder()).expect("a whole folder");
     stage.rejoin_on(&SystemDisk).await.expect("rejoined");
     let first_master = &*stage.peer.first_master;
-    let successor = first_master.directory().master(MasterId(3)).cloned().expect("it came back");
+    let successor = first_master.master_list().master(MasterId(3)).cloned().expect("it came back");
     let joiner = Joiner {
         name: successor.name,
         public_key: successor.public_key,

@@ -7,7 +7,7 @@ use super::LAG_MAX;
 use super::reconcile::View;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
-use saltern_wire::master::{Directory, MasterRecord, MasterState, Role, majority};
+use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, majority};
 use saltern_wire::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,14 +46,14 @@ impl Absences {
     }
 }
 
-/// The directory in which a learner votes in the place of a voter that has been gone for too long, and what people are told.
+/// The master list in which a learner votes in the place of a voter that has been gone for too long, and what people are told.
 /// `None` if no voter is to be replaced, or no learner can replace it.
 pub fn replacement(
     view: &View<'_>,
     settings: &Settings,
     absences: &Absences,
     now: Duration,
-) -> Option<(Directory, String)> {
+) -> Option<(MasterList, String)> {
     if !settings.auto_replace {
         return None;
     }
@@ -63,7 +63,7 @@ pub fn replacement(
             && view.group.voters.contains(&record.id)
             && absences.lasting(record.id, now).is_some_and(|lasting| lasting >= patience)
     };
-    let gone = view.directory.masters.iter().find(is_gone)?;
+    let gone = view.master_list.masters.iter().find(is_gone)?;
     let keeps_up = |record: &MasterRecord| {
         let matched = view.group.matched.get(&record.id).copied().flatten();
         matched.is_some_and(|index| index + LAG_MAX >= view.group.last_log)
@@ -78,7 +78,7 @@ pub fn replacement(
     };
     // One that was to vote all along, and found no place, goes before one that an operator keeps as a learner.
     let successor =
-        view.directory.masters.iter().filter(fits).min_by_key(|record| (record.role == Role::Learner, record.id))?;
+        view.master_list.masters.iter().filter(fits).min_by_key(|record| (record.role == Role::Learner, record.id))?;
     let mut after = view.group.voters.clone();
     after.remove(&gone.id);
     after.insert(successor.id);
@@ -86,7 +86,7 @@ pub fn replacement(
     if answer < majority(after.len()) || answer < cast::saturating::<usize>(settings.min_voters) {
         return None;
     }
-    let mut next = view.directory.clone();
+    let mut next = view.master_list.clone();
     next.version += 1;
     for record in &mut next.masters {
         if record.id == gone.id {

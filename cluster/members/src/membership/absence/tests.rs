@@ -1,6 +1,6 @@
 //! A voter is replaced only if it is wanted, after its time, and by one that fits.
 
-use super::super::tests::{directory, group, ids, set};
+use super::super::tests::{master_list, group, ids, set};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -10,12 +10,12 @@ fn settings() -> Settings {
 }
 
 /// Voters 1, 2, 3 and learner 4; 3 has been dead for `seconds`.
-fn replaced(settings: &Settings, seconds: u32, wanted: &Directory) -> Option<Vec<(u64, Role)>> {
+fn replaced(settings: &Settings, seconds: u32, wanted: &MasterList) -> Option<Vec<(u64, Role)>> {
     let (mut absences, group, alive) = (Absences::default(), group(&[1, 2, 3], &[4]), ids(&[1, 2, 4]));
     for at in 0..=seconds {
         absences.handle_look(&group.voters, &alive, SECOND * at);
     }
-    let view = View { own: MasterId(1), directory: wanted, group: &group, reachable: &alive, far: &ids(&[]) };
+    let view = View { own: MasterId(1), master_list: wanted, group: &group, reachable: &alive, far: &ids(&[]) };
     let (next, _) = replacement(&view, settings, &absences, SECOND * seconds)?;
     assert_eq!(next.version, wanted.version + 1);
     Some(next.masters.iter().map(|master| (master.id.0, master.role)).collect())
@@ -23,7 +23,7 @@ fn replaced(settings: &Settings, seconds: u32, wanted: &Directory) -> Option<Vec
 
 #[test]
 fn a_dead_voter_gives_its_vote_to_a_learner_of_its_region_and_only_if_wanted() {
-    let wanted = directory(&[1, 2, 3], &[4]);
+    let wanted = master_list(&[1, 2, 3], &[4]);
     let expect = vec![(1, Role::Voter), (2, Role::Voter), (3, Role::Learner), (4, Role::Voter)];
     assert_eq!(replaced(&settings(), 60, &wanted), Some(expect));
     assert_eq!(replaced(&settings(), 59, &wanted), None, "it may come back");

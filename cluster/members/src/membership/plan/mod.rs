@@ -4,14 +4,14 @@
 use super::LAG_MAX;
 use saltern_wire::MasterId;
 use saltern_wire::api::member::{MemberChange, MemberPlan};
-use saltern_wire::master::{Directory, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
+use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What stands now.
 #[derive(Debug, Clone)]
 pub struct Situation<'a> {
     /// What is wanted so far.
-    pub directory: &'a Directory,
+    pub master_list: &'a MasterList,
     /// Who votes.
     pub voters: BTreeSet<MasterId>,
     /// Who answered the last probe; the asking master included.
@@ -31,8 +31,8 @@ pub struct Situation<'a> {
 pub struct Plan {
     /// What people read.
     pub view: MemberPlan,
-    /// The directory to put in place, not signed yet. `None`: nothing is to be done, or it is refused.
-    pub next: Option<Directory>,
+    /// The master list to put in place, not signed yet. `None`: nothing is to be done, or it is refused.
+    pub next: Option<MasterList>,
 }
 
 /// Why there is nothing to work out.
@@ -46,11 +46,11 @@ pub struct NoSuchMaster {
 impl Situation<'_> {
     /// The master of this name or number.
     pub fn find(&self, wanted: &str) -> Result<&MasterRecord, NoSuchMaster> {
-        let named = self.directory.masters.iter().find(|master| master.name == wanted);
-        let numbered = || self.directory.masters.iter().find(|master| master.id.to_string() == wanted);
+        let named = self.master_list.masters.iter().find(|master| master.name == wanted);
+        let numbered = || self.master_list.masters.iter().find(|master| master.id.to_string() == wanted);
         named.or_else(numbered).ok_or_else(|| NoSuchMaster {
             wanted: wanted.into(),
-            known: self.names(self.directory.masters.iter().map(|master| master.id)).join(", "),
+            known: self.names(self.master_list.masters.iter().map(|master| master.id)).join(", "),
         })
     }
 
@@ -72,9 +72,9 @@ impl Situation<'_> {
         Ok(draft.finish())
     }
 
-    /// Voters as they will be once everything is done that the directory wants already.
+    /// Voters as they will be once everything is done that the master list wants already.
     fn decided(&self) -> BTreeSet<MasterId> {
-        let stays = |id: &&MasterId| self.directory.master(**id).is_some_and(|record| record.role == Role::Voter);
+        let stays = |id: &&MasterId| self.master_list.master(**id).is_some_and(|record| record.role == Role::Voter);
         self.voters.iter().filter(stays).copied().collect()
     }
 
@@ -85,7 +85,7 @@ impl Situation<'_> {
     }
 
     fn names(&self, ids: impl IntoIterator<Item = MasterId>) -> Vec<String> {
-        let name = |id| self.directory.master(id).map_or_else(|| format!("master {id}"), |record| record.name.clone());
+        let name = |id| self.master_list.master(id).map_or_else(|| format!("master {id}"), |record| record.name.clone());
         ids.into_iter().map(name).collect()
     }
 
@@ -93,12 +93,12 @@ impl Situation<'_> {
     fn removed_before(&self, wanted: &str) -> Plan {
         let voters = self.decided();
         let (names, tolerance) = (self.names(voters.iter().copied()), self.tolerance(&voters));
-        let known = self.names(self.directory.masters.iter().map(|master| master.id)).join(", ");
+        let known = self.names(self.master_list.masters.iter().map(|master| master.id)).join(", ");
         let view = MemberPlan {
             change: MemberChange::Remove,
             master: MasterId(0),
             name: wanted.into(),
-            directory: (self.directory.generation, self.directory.version),
+            master_list: (self.master_list.generation, self.master_list.version),
             steps: Vec::new(),
             warnings: vec![format!("the cluster has no master {wanted:?} (any more); there are {known}")],
             refused: None,
@@ -115,7 +115,7 @@ struct Draft<'a> {
     subject: &'a MasterRecord,
     change: MemberChange,
     after: BTreeSet<MasterId>,
-    next: Option<Directory>,
+    next: Option<MasterList>,
     steps: Vec<String>,
     warnings: Vec<String>,
     refused: Option<String>,
@@ -133,7 +133,7 @@ impl<'a> Draft<'a> {
         if subject.role == Role::Voter && votes {
             return;
         }
-        let wanted = self.situation.directory.masters.iter().filter(|master| master.role == Role::Voter);
+        let wanted = self.situation.master_list.masters.iter().filter(|master| master.role == Role::Voter);
         let others = wanted.filter(|master| master.id != subject.id).count();
         if others >= VOTERS_MAX {
             let cause = format!(
@@ -193,7 +193,7 @@ impl<'a> Draft<'a> {
     fn remove(&mut self) {
         let (subject, name) = (self.subject, &self.subject.name);
         self.after.remove(&subject.id);
-        if self.situation.directory.masters.len() == 1 {
+        if self.situation.master_list.masters.len() == 1 {
             return self.refuse(format!(
                 "{name} is the only master: without it there is no cluster. Let another one join first"
             ));
@@ -202,7 +202,7 @@ impl<'a> Draft<'a> {
             return;
         }
         self.hand_over();
-        self.steps.push(format!("the directory that minions obey no longer names {name}: it is no longer trusted"));
+        self.steps.push(format!("the master list that minions obey no longer names {name}: it is no longer trusted"));
         if self.situation.voters.contains(&subject.id) {
             self.steps.push(format!("{name} leaves the voters"));
         }
@@ -237,7 +237,7 @@ impl<'a> Draft<'a> {
                 && record.state == MasterState::Active
                 && self.situation.reachable.contains(&record.id)
         };
-        if !self.situation.directory.masters.iter().any(|record| takes(&record)) {
+        if !self.situation.master_list.masters.iter().any(|record| takes(&record)) {
             let cause = format!(
                 "no other master is active and answers: the minions of {name} would have nowhere to go. Start another one, \
                  or undrain one"
@@ -310,8 +310,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn successor(&self) -> Directory {
-        let mut next = self.situation.directory.clone();
+    fn successor(&self) -> MasterList {
+        let mut next = self.situation.master_list.clone();
         next.version += 1;
         next
     }
@@ -342,7 +342,7 @@ impl<'a> Draft<'a> {
             change: self.change,
             master: self.subject.id,
             name: self.subject.name.clone(),
-            directory: (self.situation.directory.generation, self.situation.directory.version),
+            master_list: (self.situation.master_list.generation, self.situation.master_list.version),
             steps,
             warnings: self.warnings,
             refused: self.refused,

@@ -1,14 +1,14 @@
 //! What would lose the quorum is refused with its numbers; what is so already is left alone.
 
-use super::super::tests::{directory, ids, set};
+use super::super::tests::{master_list, ids, set};
 use super::*;
 
-fn situation<'a>(directory: &'a Directory, voters: &[u64], reachable: &[u64]) -> Situation<'a> {
+fn situation<'a>(master_list: &'a MasterList, voters: &[u64], reachable: &[u64]) -> Situation<'a> {
     Situation {
-        directory,
+        master_list,
         voters: ids(voters),
         reachable: ids(reachable),
-        lag: directory.masters.iter().map(|master| (master.id, 0)).collect(),
+        lag: master_list.masters.iter().map(|master| (master.id, 0)).collect(),
         lack_files: BTreeSet::new(),
         leader: Some(MasterId(1)),
         minions: BTreeMap::from([(MasterId(2), 40)]),
@@ -26,7 +26,7 @@ fn refused(plan: &Plan) -> &str {
 
 #[test]
 fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
-    let three = directory(&[1, 2, 3], &[]);
+    let three = master_list(&[1, 2, 3], &[]);
     let one_dead = situation(&three, &[1, 2, 3], &[1, 2]);
     for change in [MemberChange::Demote, MemberChange::Remove] {
         let plan = planned(&one_dead, change, "m2");
@@ -37,10 +37,10 @@ fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
     assert_eq!(plan.view.tolerance, (0, 0));
     assert_eq!(plan.next.expect("the dead one may go").masters.len(), 2);
 
-    let one = directory(&[1], &[]);
+    let one = master_list(&[1], &[]);
     assert!(refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Demote, "m1")).contains("only voter"));
     assert!(refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Remove, "m1")).contains("only master"));
-    let with_learner = directory(&[1], &[2]);
+    let with_learner = master_list(&[1], &[2]);
     assert!(
         refused(&planned(&situation(&with_learner, &[1], &[1, 2]), MemberChange::Remove, "m1")).contains("only voter")
     );
@@ -48,10 +48,10 @@ fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
 
 #[test]
 fn the_way_up_and_down_says_what_the_cluster_bears() {
-    let wanted = directory(&[1, 2, 3, 4], &[5]);
+    let wanted = master_list(&[1, 2, 3, 4], &[5]);
     let all = situation(&wanted, &[1, 2, 3, 4], &[1, 2, 3, 4, 5]);
     let up = planned(&all, MemberChange::Promote, "m5");
-    assert_eq!((up.view.tolerance, up.view.voters.1.len(), up.view.directory), ((1, 2), 5, (1, 7)));
+    assert_eq!((up.view.tolerance, up.view.voters.1.len(), up.view.master_list), ((1, 2), 5, (1, 7)));
     let next = up.next.expect("a directory");
     assert_eq!((next.version, next.master(MasterId(5)).map(|master| master.role)), (8, Some(Role::Voter)));
     let down = planned(&all, MemberChange::Demote, "m1");
@@ -61,17 +61,17 @@ fn the_way_up_and_down_says_what_the_cluster_bears() {
 
 #[test]
 fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
-    let wanted = directory(&[1, 2], &[3]);
+    let wanted = master_list(&[1, 2], &[3]);
     let plan = planned(&situation(&wanted, &[1, 2], &[1, 2]), MemberChange::Promote, "3");
     assert!(refused(&plan).contains("m3 does not answer"), "{plan:?}");
-    let full = directory(&[1, 2, 3, 4, 5], &[6]);
+    let full = master_list(&[1, 2, 3, 4, 5], &[6]);
     let plan = planned(&situation(&full, &[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5, 6]), MemberChange::Promote, "m6");
     assert!(refused(&plan).contains("5 is the limit"), "{plan:?}");
 }
 
 #[test]
 fn a_repeated_change_is_done_already() {
-    let mut wanted = directory(&[1, 2], &[3]);
+    let mut wanted = master_list(&[1, 2], &[3]);
     set(&mut wanted, 2, |master| master.state = MasterState::Draining);
     let all = situation(&wanted, &[1, 2], &[1, 2, 3]);
     for (change, master) in [
@@ -90,7 +90,7 @@ fn a_repeated_change_is_done_already() {
 
 #[test]
 fn minions_of_a_draining_master_must_have_somewhere_to_go() {
-    let wanted = directory(&[1, 2], &[]);
+    let wanted = master_list(&[1, 2], &[]);
     let plan = planned(&situation(&wanted, &[1, 2], &[1]), MemberChange::Drain, "m1");
     assert!(refused(&plan).contains("nowhere to go"), "{plan:?}");
     let plan = planned(&situation(&wanted, &[1, 2], &[1, 2]), MemberChange::Drain, "m2");

@@ -1,9 +1,9 @@
-//! What the leader does next so that the group becomes what the directory wants. Pure.
+//! What the leader does next so that the group becomes what the master list wants. Pure.
 
 use super::LAG_MAX;
 use saltern_consensus::raft::LeaderState;
 use saltern_wire::MasterId;
-use saltern_wire::master::{Directory, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
+use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
 use std::collections::BTreeSet;
 
 /// One step. Each is harmless to take twice.
@@ -18,7 +18,7 @@ pub enum Step {
         /// Why this one is not.
         why: &'static str,
     },
-    /// A member that the directory does not name leaves the group.
+    /// A member that the master list does not name leaves the group.
     Remove(MasterId),
     /// Exactly these vote; any other former voter stays as a learner.
     Voters {
@@ -27,7 +27,7 @@ pub enum Step {
         /// What it is for, for people.
         why: String,
     },
-    /// A master of the directory begins to receive the log.
+    /// A master of the master list begins to receive the log.
     AddLearner(MasterId),
     /// A master that has caught up is active from now on.
     Activate(MasterId),
@@ -61,7 +61,7 @@ pub struct View<'a> {
     /// This master, which leads.
     pub own: MasterId,
     /// What is wanted.
-    pub directory: &'a Directory,
+    pub master_list: &'a MasterList,
     /// What is.
     pub group: &'a LeaderState,
     /// Members that answered the last probe; this one included.
@@ -96,7 +96,7 @@ pub fn successor(view: &View<'_>) -> Option<MasterId> {
         **id != view.own
             && view.reachable.contains(id)
             && view.keeps_up(**id)
-            && view.directory.master(**id).is_some_and(|record| stays(record))
+            && view.master_list.master(**id).is_some_and(|record| stays(record))
     };
     view.group.voters.iter().filter(fit).max_by_key(|id| (view.matched(**id), std::cmp::Reverse(**id))).copied()
 }
@@ -114,15 +114,15 @@ impl View<'_> {
         self.matched(id).is_some_and(|index| index + LAG_MAX >= self.group.last_log)
     }
 
-    /// The first member that the directory does not name.
+    /// The first member that the master list does not name.
     fn let_go(&self) -> Result<Option<Step>, String> {
         let members = self.group.voters.iter().chain(&self.group.learners);
-        let Some(gone) = members.copied().find(|id| self.directory.master(*id).is_none()) else { return Ok(None) };
+        let Some(gone) = members.copied().find(|id| self.master_list.master(*id).is_none()) else { return Ok(None) };
         if gone == self.own {
             // No master that stays may lead: any other voter is better than one that has left.
             let any = self.group.voters.iter().find(|id| **id != gone && self.reachable.contains(id));
             let successor = successor(self).or(any.copied()).ok_or("no other voter answers")?;
-            return Ok(Some(Step::HandOver { successor, why: "it left the directory" }));
+            return Ok(Some(Step::HandOver { successor, why: "it left the master list" }));
         }
         if self.group.voters.contains(&gone) {
             let mut after = self.group.voters.clone();
@@ -135,7 +135,7 @@ impl View<'_> {
 
     /// A leader that gives its minions away, or is to be a learner, hands over first.
     fn step_aside(&self) -> Option<Step> {
-        let own = self.directory.master(self.own)?;
+        let own = self.master_list.master(self.own)?;
         let why = match (own.role, own.state) {
             (Role::Learner, _) => "it is to vote no more",
             (Role::Voter, MasterState::Draining) => "it is draining",
@@ -146,7 +146,7 @@ impl View<'_> {
 
     /// One voter less that is to be a learner, one more that has caught up, or one in the place of the other.
     fn settle_voters(&self) -> Result<Option<Step>, String> {
-        let role = |id: &MasterId| self.directory.master(*id).map(|record| record.role);
+        let role = |id: &MasterId| self.master_list.master(*id).map(|record| record.role);
         let demoted = self.group.voters.iter().copied().find(|id| *id != self.own && role(id) == Some(Role::Learner));
         let room = self.group.voters.len() - usize::from(demoted.is_some()) < VOTERS_MAX;
         let fit = |id: &MasterId| role(id) == Some(Role::Voter) && self.keeps_up(*id) && !self.far.contains(id);
@@ -164,9 +164,9 @@ impl View<'_> {
         Ok(Some(Step::Voters { voters, why }))
     }
 
-    /// The first master of the directory that comes in.
+    /// The first master of the master list that comes in.
     fn take_in(&self) -> Option<Step> {
-        for master in &self.directory.masters {
+        for master in &self.master_list.masters {
             let votes = self.group.voters.contains(&master.id);
             if !votes && !self.group.learners.contains(&master.id) {
                 return Some(Step::AddLearner(master.id));
@@ -179,7 +179,7 @@ impl View<'_> {
     }
 
     fn name(&self, id: MasterId) -> String {
-        self.directory.master(id).map_or_else(|| format!("master {id}"), |record| record.name.clone())
+        self.master_list.master(id).map_or_else(|| format!("master {id}"), |record| record.name.clone())
     }
 }
 

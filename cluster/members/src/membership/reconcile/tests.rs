@@ -1,19 +1,19 @@
 //! The first member that needs something gets one step, and no voter that the quorum needs is removed.
 
-use super::super::tests::{directory, group, ids, set};
+use super::super::tests::{master_list, group, ids, set};
 use super::*;
 
-fn look(directory: &Directory, group: &LeaderState, reachable: &[u64]) -> Result<Option<Step>, String> {
-    look_far(directory, group, reachable, &[])
+fn look(master_list: &MasterList, group: &LeaderState, reachable: &[u64]) -> Result<Option<Step>, String> {
+    look_far(master_list, group, reachable, &[])
 }
 
 fn look_far(
-    directory: &Directory,
+    master_list: &MasterList,
     group: &LeaderState,
     reachable: &[u64],
     far: &[u64],
 ) -> Result<Option<Step>, String> {
-    next(&View { own: MasterId(1), directory, group, reachable: &ids(reachable), far: &ids(far) })
+    next(&View { own: MasterId(1), master_list, group, reachable: &ids(reachable), far: &ids(far) })
 }
 
 fn voters(step: Result<Option<Step>, String>) -> Vec<u64> {
@@ -25,7 +25,7 @@ fn voters(step: Result<Option<Step>, String>) -> Vec<u64> {
 
 #[test]
 fn a_joiner_becomes_a_learner_then_a_voter_then_active() {
-    let mut wanted = directory(&[1, 2], &[]);
+    let mut wanted = master_list(&[1, 2], &[]);
     set(&mut wanted, 2, |master| master.state = MasterState::Joining);
     assert_eq!(look(&wanted, &group(&[1], &[]), &[1]), Ok(Some(Step::AddLearner(MasterId(2)))));
     let mut far = group(&[1], &[2]);
@@ -41,28 +41,28 @@ fn a_joiner_becomes_a_learner_then_a_voter_then_active() {
 
 #[test]
 fn a_demoted_master_is_not_promoted_again_by_itself() {
-    assert_eq!(look(&directory(&[1, 2], &[3]), &group(&[1, 2], &[3]), &[1, 2, 3]), Ok(None));
-    assert_eq!(voters(look(&directory(&[1, 2], &[3]), &group(&[1, 2, 3], &[]), &[1, 2, 3])), [1, 2]);
+    assert_eq!(look(&master_list(&[1, 2], &[3]), &group(&[1, 2], &[3]), &[1, 2, 3]), Ok(None));
+    assert_eq!(voters(look(&master_list(&[1, 2], &[3]), &group(&[1, 2, 3], &[]), &[1, 2, 3])), [1, 2]);
 }
 
 #[test]
 fn the_sixth_master_waits_for_a_place_and_takes_it_in_one_step_with_the_one_who_leaves() {
-    let six = directory(&[1, 2, 3, 4, 5, 6], &[]);
+    let six = master_list(&[1, 2, 3, 4, 5, 6], &[]);
     assert_eq!(look(&six, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6]), Ok(None));
-    let swapped = directory(&[1, 2, 3, 4, 6], &[5]);
+    let swapped = master_list(&[1, 2, 3, 4, 6], &[5]);
     assert_eq!(voters(look(&swapped, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6])), [1, 2, 3, 4, 6]);
 }
 
 #[test]
 fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays() {
     let all_three = [1, 2, 3];
-    let step = |wanted: &Directory, group: &LeaderState| match look(wanted, group, &all_three) {
+    let step = |wanted: &MasterList, group: &LeaderState| match look(wanted, group, &all_three) {
         Ok(Some(Step::HandOver { successor, .. })) => successor.0,
         other => panic!("{other:?}"),
     };
-    let (mut removed, mut demoted) = (directory(&[1, 2, 3], &[]), directory(&[2, 3], &[1]));
+    let (mut removed, mut demoted) = (master_list(&[1, 2, 3], &[]), master_list(&[2, 3], &[1]));
     removed.masters.remove(0);
-    let mut draining = directory(&[1, 2, 3], &[]);
+    let mut draining = master_list(&[1, 2, 3], &[]);
     set(&mut draining, 1, |master| master.state = MasterState::Draining);
     let mut lagging = group(&[1, 2, 3], &[]);
     lagging.matched.insert(MasterId(2), Some(1));
@@ -76,13 +76,13 @@ fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays(
 
 #[test]
 fn a_needed_voter_stays_and_a_dead_one_may_go() {
-    let mut wanted = directory(&[1, 2, 3], &[]);
+    let mut wanted = master_list(&[1, 2, 3], &[]);
     wanted.masters.pop();
     let three = group(&[1, 2, 3], &[]);
     let cause = look(&wanted, &three, &[1, 3]).expect_err("m2 is dead");
     assert!(cause.contains("1 answer and 2 are needed"), "{cause}");
     assert_eq!(look(&wanted, &three, &[1, 2]), Ok(Some(Step::Remove(MasterId(3)))), "m3 itself is dead");
-    let cause = look(&directory(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
+    let cause = look(&master_list(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
     assert!(cause.contains("cannot be changed yet"), "{cause}");
 }
 
@@ -90,7 +90,7 @@ fn a_needed_voter_stays_and_a_dead_one_may_go() {
 fn a_change_that_was_left_half_done_is_finished_before_anything_else() {
     let mut joint = group(&[1, 2, 3], &[]);
     joint.joint = true;
-    assert_eq!(look(&directory(&[1, 2], &[]), &joint, &[1]), Ok(Some(Step::Settle)));
+    assert_eq!(look(&master_list(&[1, 2], &[]), &joint, &[1]), Ok(Some(Step::Settle)));
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub(super) async fn remove(
     let request = MemberRequest {
         change: MemberChange::Remove,
         master: arguments.master.clone(),
-        directory: None,
+        master_list: None,
         dry_run: true,
     };
     let master = ask(&request, session).await?.plan.master;
@@ -88,7 +88,7 @@ async fn carry_out(
     arguments: &MemberArguments,
     session: &mut Session,
 ) -> Result<(Change, u8), CliError> {
-    let mut request = MemberRequest { change, master: arguments.master.clone(), directory: None, dry_run: true };
+    let mut request = MemberRequest { change, master: arguments.master.clone(), master_list: None, dry_run: true };
     let planned = ask(&request, session).await?;
     if arguments.dry_run {
         let refused = planned.plan.refused.is_some();
@@ -125,15 +125,15 @@ async fn carry_out(
 /// Makes the change that `plan` describes. If the masters changed meanwhile and the plan is still the same to the letter (one that
 /// joined was activated, perhaps), what the operator confirmed is asked for again; a plan that is another one is not.
 async fn make(request: &mut MemberRequest, plan: &MemberPlan, session: &mut Session) -> Result<MemberAnswer, CliError> {
-    let mut directory = plan.directory;
+    let mut master_list = plan.master_list;
     for left in (0..SAME_PLANS_MAX).rev() {
-        (request.directory, request.dry_run) = (Some(directory), false);
+        (request.master_list, request.dry_run) = (Some(master_list), false);
         match ask(request, session).await {
             Err(error) if left > 0 && error.refusal() == Some(ApiErrorCode::Conflict) => {
                 request.dry_run = true;
                 let again = ask(request, session).await?.plan;
-                directory = again.directory;
-                if again.refused.is_some() || again != (MemberPlan { directory, ..plan.clone() }) {
+                master_list = again.master_list;
+                if again.refused.is_some() || again != (MemberPlan { master_list, ..plan.clone() }) {
                     return Err(error);
                 }
             }
@@ -230,7 +230,7 @@ mod tests {
             change: MemberChange::Demote,
             master: MasterId(1),
             name: "m1".into(),
-            directory: (1, 7),
+            master_list: (1, 7),
             steps: vec!["m1 leads now: it hands leadership over first".into(), "m1 votes no more".into()],
             warnings: vec!["the cluster bears the loss of 0 more voters instead of 1".into()],
             refused: None,

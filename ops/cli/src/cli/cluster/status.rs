@@ -87,7 +87,7 @@ impl Page for Status {
             "profile": status.timing.as_ref().map_or_else(|| "not known".into(), profile),
             "preferred region": preferred(status),
             "feature level": status.level,
-            "directory": format!("generation {}, version {}", status.directory.0, status.directory.1),
+            "master_list": format!("generation {}, version {}", status.master_list.0, status.master_list.1),
             "answered by": self.master,
         });
         out += &nested::text(&facts, nested::ORDERED);
@@ -279,7 +279,7 @@ mod tests {
             minions_connected: 8,
             coverage: Some(Coverage { masters_heard: 1, masters_all: 2 }),
             jobs_open: 0,
-            directory: (1, 3),
+            master_list: (1, 3),
             timing: Some(TimingStatus {
                 profile: ProfileChoice::Auto,
                 timing: Profile::Geo,

@@ -425,7 +425,7 @@ mod tests {
         let members = json!([member_of("m1", "leader"), member_of("m2", "follower"), member_of("m3", "follower")]);
         let mut status = json!({
             "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 1, "leader": "m1",
-            "term": 2, "members": members, "minions_accepted": 100, "minions_connected": 2, "jobs_open": 0, "level": 1, "directory": [1, 4],
+            "term": 2, "members": members, "minions_accepted": 100, "minions_connected": 2, "jobs_open": 0, "level": 1, "master_list": [1, 4],
             "timing": {"profile": "lan", "timing": "lan"},
         });
         change(&mut status);

@@ -257,7 +257,7 @@ mod tests {
         let status = json!({
             "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 1, "leader": "m1",
             "term": 2, "members": [member("m1", "leader", true), member("m2", "follower", true), member("m3", "follower", false)],
-            "minions_accepted": 20, "minions_connected": 19, "masters_heard": 2, "masters_all": 3, "jobs_open": 2, "level": 1, "directory": [1, 4],
+            "minions_accepted": 20, "minions_connected": 19, "masters_heard": 2, "masters_all": 3, "jobs_open": 2, "level": 1, "master_list": [1, 4],
         });
         let as_of = LogicalTime::from_unix_micros(1_795_392_390_000_000 + 60_000_000);
         let active = vec![job(50, "test.ping"), job(2, "cmd.run")];

@@ -30,7 +30,7 @@ fn members(status: &ClusterStatus, master: &str) -> Value {
         "leader_id": named(&|member| member.role == "leader").first(),
         "learner_count": learners.len(),
         "learners": learners,
-        "membership_version": status.directory.1,
+        "membership_version": status.master_list.1,
         "node_id": master,
         "recently_demoted": [],
         "term": status.term,

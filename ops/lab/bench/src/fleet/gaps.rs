@@ -153,7 +153,7 @@ async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::R
 /// Asks for a change and waits until the group has followed.
 async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
     let master = testbed.cluster.fleet.masters[number].name.clone();
-    let request = |dry_run| MemberRequest { change, master: master.clone(), directory: None, dry_run };
+    let request = |dry_run| MemberRequest { change, master: master.clone(), master_list: None, dry_run };
     let mut client = testbed.client();
     let mut answer = client.post::<_, MemberAnswer>("/v1/cluster/members", &request(false)).await?.value;
     let waited = async {
