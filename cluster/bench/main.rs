@@ -8,7 +8,7 @@
 //! It takes the arguments of `saltern-master` and is one in everything; beside it, questions on a unix socket are answered,
 //! each a measurement. Load that came from outside would measure its own way in: TLS, HTTP and JSON cost more than a write.
 //!
-//! **It refuses** nothing that it is asked to do: the folder that the socket lives in belongs to the benchmark.
+//! **It refuses** nothing that it is asked to do: the directory that the socket lives in belongs to the benchmark.
 
 mod gap;
 mod load;

@@ -157,7 +157,7 @@ async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> 
     let engine = Arc::new(net.disk(id));
     let log = Log::open(&*engine, Path::new("/log"), FlushBy::Thread, StoreHealth::new()).expect("a new log");
     let state = Tables::open(engine.clone(), Path::new("/state"), StoreHealth::new()).expect("a new state");
-    let snapshots = Arc::new(Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new()).expect("a new folder"));
+    let snapshots = Arc::new(Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new()).expect("a new directory"));
     let machine = Machine::new(state, snapshots, DiskWork::InPlace, Space::endless(id));
     let transport = Arc::new(LocalMesh { id, net: Arc::clone(net) });
     let mesh = Mesh::new(transport.clone());

@@ -50,26 +50,26 @@ fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
 
 /// What the compiler says about the crate `saltern-wire` with `feature`. It is given none of the crate's dependencies, and
 /// complains about that as well; what is looked for is said before.
-fn complaints(feature: &str, debug_assertions: &str, folder: &Path) -> String {
+fn complaints(feature: &str, debug_assertions: &str, dir: &Path) -> String {
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
     command.args(["--edition", "2024", "--crate-type", "lib", "--crate-name", "wire", "--emit", "metadata"]);
     let (feature, assertions) = (format!("feature=\"{feature}\""), format!("debug-assertions={debug_assertions}"));
     command.args(["--cfg", &feature, "-C", &assertions]);
-    command.arg("--out-dir").arg(folder).arg(root().join("pubsub/wire/src/lib.rs"));
+    command.arg("--out-dir").arg(dir).arg(root().join("pubsub/wire/src/lib.rs"));
     let output = command.output().expect("rustc runs");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
 fn neither_compiles_without_debug_assertions() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     for (feature, refusal) in [
         ("faults", "fault points are for tests and never part of a release"),
         ("planted", "planted bugs are for tests and never part of a release"),
     ] {
-        assert!(complaints(feature, "no", folder.path()).contains(refusal));
+        assert!(complaints(feature, "no", dir.path()).contains(refusal));
         assert!(
-            !complaints(feature, "yes", folder.path()).contains(refusal),
+            !complaints(feature, "yes", dir.path()).contains(refusal),
             "the control: with them it is no problem"
         );
     }
@@ -81,7 +81,7 @@ fn neither_compiles_without_debug_assertions() {
 
 /// A program that passes every fault point and asks for every planted bug, compiled without the features; `more` is added to
 /// its `main`.
-fn program(folder: &Path, more: &str) -> Vec<u8> {
+fn program(dir: &Path, more: &str) -> Vec<u8> {
     // The macro `fault_point!` expects its module at `crate::testing::fault`.
     let testing = root().join("pubsub/wire/src/testing");
     let mut text = format!("#[path = {:?}]\n", testing.display().to_string());
@@ -100,7 +100,7 @@ fn program(folder: &Path, more: &str) -> Vec<u8> {
     }
     text.push_str(more);
     text.push_str("}\n");
-    let (source, built) = (folder.join("passes.rs"), folder.join("passes"));
+    let (source, built) = (dir.join("passes.rs"), dir.join("passes"));
     std::fs::write(&source, text).expect("a file");
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
     let output =
@@ -116,8 +116,8 @@ fn holds(program: &[u8], name: &str) -> bool {
 
 #[test]
 fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of_its_own() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let without = program(folder.path(), "");
+    let dir = tempfile::tempdir().expect("a directory");
+    let without = program(dir.path(), "");
     for point in POINTS {
         assert!(!holds(&without, point.name), "{} is in a program without fault points", point.name);
     }
@@ -126,7 +126,7 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
     }
     assert!(!holds(&without, "SALTERN_PLANTED"), "the variable is in a program without planted bugs");
     let control =
-        program(folder.path(), "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n");
+        program(dir.path(), "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n");
     assert!(holds(&control, POINTS[0].name), "the control: a name that is used is found");
     let binaries = Binaries::find().expect("the programs are built");
     let (master, minion) = (std::fs::read(binaries.master), std::fs::read(binaries.minion));
@@ -143,9 +143,9 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
     }
 }
 
-/// Every source file below `folder`, by its path in the repository.
-fn sources(folder: &Path, found: &mut BTreeMap<String, String>) {
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+/// Every source file below `dir`, by its path in the repository.
+fn sources(dir: &Path, found: &mut BTreeMap<String, String>) {
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
             sources(&path, found);
@@ -159,7 +159,7 @@ fn sources(folder: &Path, found: &mut BTreeMap<String, String>) {
 #[test]
 fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
     let mut files = BTreeMap::new();
-    for folder in [
+    for dir in [
         "pubsub",
         "store",
         "cluster/consensus",
@@ -176,7 +176,7 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
         "minion",
         "ops",
     ] {
-        sources(&root().join(folder).join("src"), &mut files);
+        sources(&root().join(dir).join("src"), &mut files);
     }
     let mut places: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (file, text) in &files {
@@ -207,7 +207,7 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
 #[test]
 fn every_planted_bug_has_its_place() {
     let mut files = BTreeMap::new();
-    for folder in [
+    for dir in [
         "pubsub",
         "store",
         "cluster/consensus",
@@ -223,7 +223,7 @@ fn every_planted_bug_has_its_place() {
         "minion/states",
         "minion",
     ] {
-        sources(&root().join(folder).join("src"), &mut files);
+        sources(&root().join(dir).join("src"), &mut files);
     }
     for (bug, name) in planted::ALL {
         let question = format!("planted::is(Planted::{bug:?})");

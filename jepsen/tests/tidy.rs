@@ -1,4 +1,4 @@
-//! The repository itself, checked: who may import whom, which words stay in which folder, what every file has to begin with.
+//! The repository itself, checked: who may import whom, which words stay in which directory, what every file has to begin with.
 //!
 //! Each check is a pure function from files to complaints. Its test runs it on the repository, where it must find nothing,
 //! and on a made-up offence, where it must find that: a check that cannot complain is none.
@@ -13,9 +13,9 @@ mod tidy {
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidy::manifest::{Manifest, workspace_dependencies};
-use tidy::source::{File, code, names, repository, top_folders};
+use tidy::source::{File, code, names, repository, top_dirs};
 
-/// Crates, their folders and their floors. A crate uses what stands on lower floors only.
+/// Crates, their directories and their floors. A crate uses what stands on lower floors only.
 const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-config-loader", "pubsub/config-loader", 2),
@@ -49,8 +49,8 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-jepsen", "jepsen", 11),
 ];
 
-/// The folders at the top. There is no seventh: a new concern goes where its owner is.
-const FOLDERS: [&str; 6] = ["cluster", "jepsen", "minion", "ops", "pubsub", "store"];
+/// The directories at the top. There is no seventh: a new concern goes where its owner is.
+const DIRS: [&str; 6] = ["cluster", "jepsen", "minion", "ops", "pubsub", "store"];
 
 /// Words of code and the only paths that may know them.
 const CONFINED: [(&str, &[&str]); 6] = [
@@ -90,19 +90,19 @@ fn noticed(complaints: &[String], words: &[&str]) {
 }
 
 fn manifests(files: &[File]) -> BTreeMap<String, Manifest> {
-    let own = FLOORS.iter().filter_map(|(name, folder, _)| {
-        let path = format!("{folder}/Cargo.toml");
+    let own = FLOORS.iter().filter_map(|(name, dir, _)| {
+        let path = format!("{dir}/Cargo.toml");
         let file = files.iter().find(|file| file.path == path)?;
         Some(((*name).to_owned(), Manifest::read(file)))
     });
     own.collect()
 }
 
-/// The crate that a path belongs to: the longest folder that holds it.
+/// The crate that a path belongs to: the longest directory that holds it.
 fn owner(path: &str) -> Option<(&'static str, u8)> {
     let inside =
-        FLOORS.iter().filter(|(_, folder, _)| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/')));
-    inside.max_by_key(|(_, folder, _)| folder.len()).map(|(name, _, floor)| (*name, *floor))
+        FLOORS.iter().filter(|(_, dir, _)| path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/')));
+    inside.max_by_key(|(_, dir, _)| dir.len()).map(|(name, _, floor)| (*name, *floor))
 }
 
 /// Imports that go up or sideways, in manifests and in code.
@@ -150,7 +150,7 @@ fn no_crate_imports_upward() {
     clean(upward_imports(&[down]));
 }
 
-/// Confined words in code outside their folders.
+/// Confined words in code outside their directories.
 fn strayed_words(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
@@ -280,10 +280,10 @@ fn nothing_is_put_off() {
 }
 
 #[test]
-fn there_are_six_folders() {
-    let mut folders = top_folders();
-    folders.sort();
-    assert_eq!(folders, FOLDERS, "the top level is fixed: a new concern goes into the folder of its owner");
+fn there_are_six_dirs() {
+    let mut dirs = top_dirs();
+    dirs.sort();
+    assert_eq!(dirs, DIRS, "the top level is fixed: a new concern goes into the directory of its owner");
 }
 
 /// Paths that exist on one machine only.
@@ -309,7 +309,7 @@ fn no_path_of_one_machine() {
     clean(private_paths(&repository()));
     let file = |text| [File::made_up("ops/demo", text)];
     noticed(&private_paths(&file(concat!("x\ncd /ro", "ot/saltern\n"))), &["ops/demo:2"]);
-    clean(private_paths(&file(concat!("cd \"$folder/wo", "rk/a\"\n"))));
+    clean(private_paths(&file(concat!("cd \"$directory/wo", "rk/a\"\n"))));
 }
 
 /// Dependencies that CONTRIBUTING does not account for, rows that account for nothing, entries that no crate uses, and
@@ -416,14 +416,14 @@ fn dead_links(files: &[File]) -> Vec<String> {
         |path: &str| known.contains(path) || files.iter().any(|file| file.path.starts_with(&format!("{path}/")));
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
-        let folder = file.path.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let dir = file.path.rsplit_once('/').map_or("", |(dir, _)| dir);
         for (at, line) in file.lines() {
             for target in line.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
                 let target = target.split('#').next().unwrap_or_default().trim_end_matches('/');
                 if target.is_empty() || target.contains("://") {
                     continue;
                 }
-                let mut parts: Vec<&str> = folder.split_terminator('/').collect();
+                let mut parts: Vec<&str> = dir.split_terminator('/').collect();
                 for part in target.split('/') {
                     if part == ".." {
                         parts.pop();
@@ -441,7 +441,7 @@ fn dead_links(files: &[File]) -> Vec<String> {
     complaints
 }
 
-/// Files and folders that the documents name in backquotes and that are not there.
+/// Files and directories that the documents name in backquotes and that are not there.
 fn phantom_paths(files: &[File]) -> Vec<String> {
     let exists = |path: &str| files.iter().any(|file| file.path == path || file.path.starts_with(&format!("{path}/")));
     let mut complaints = Vec::new();
@@ -453,7 +453,7 @@ fn phantom_paths(files: &[File]) -> Vec<String> {
             for word in line.split('`').skip(1).step_by(2) {
                 let path = word.trim_end_matches('/');
                 let plain = path.chars().all(|c| tidy::source::is_word(c) || "./-".contains(c));
-                let ours = FOLDERS.iter().any(|folder| path.starts_with(&format!("{folder}/")));
+                let ours = DIRS.iter().any(|dir| path.starts_with(&format!("{dir}/")));
                 if plain && ours && !exists(path) {
                     complaints.push(format!("{}:{at}: there is no {path}", file.path));
                 }

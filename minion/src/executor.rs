@@ -1,6 +1,6 @@
 //! Where functions run. Production gives each job a process of its own; tests and the simulation run jobs in the process.
 //!
-//! **The contract.** [`Executor::start`] is called once for a jid in the life of a data folder, after its journal entry is
+//! **The contract.** [`Executor::start`] is called once for a jid in the life of a data directory, after its journal entry is
 //! on disk. The executor writes the job's outcome into the outbox before it says that the job ended. Once
 //! [`Executor::is_living`] has said no, the job runs nowhere and never will: the agent may report it as interrupted.
 
@@ -97,8 +97,8 @@ pub trait Executor: Send + Sync + 'static {
         modules::run(context, call).boxed()
     }
 
-    /// Repairs what jobs need of the data folder, and says what is still wrong with it.
-    fn check_folder(&self) -> Option<Trouble> {
+    /// Repairs what jobs need of the data directory, and says what is still wrong with it.
+    fn check_dir(&self) -> Option<Trouble> {
         None
     }
 
@@ -139,7 +139,7 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    /// Writes outcomes to the outbox folder `outbox` on `disk`; `facts` are the host's.
+    /// Writes outcomes to the outbox directory `outbox` on `disk`; `facts` are the host's.
     pub fn new(disk: Arc<dyn Disk>, outbox: PathBuf, facts: Map) -> Self {
         Self { disk, outbox, facts, jobs: Arc::default(), tasks: TaskTracker::new() }
     }

@@ -1,8 +1,8 @@
-//! Fuzz targets: arbitrary contents of a minion's data folder, and arbitrary orders of the events that it decides on.
+//! Fuzz targets: arbitrary contents of a minion's data directory, and arbitrary orders of the events that it decides on.
 
 use crate::delivery::{Delivery, Loaded, Settled, Source};
 use crate::executor::Work;
-use crate::folder::{Born, Folder, KeptMasterList, ReportedFacts};
+use crate::dir::{Born, Directory, KeptMasterList, ReportedFacts};
 use crate::journal::{Health, Journal};
 use crate::ledger::{Entry, Ledger};
 use crate::mine::MineFile;
@@ -86,7 +86,7 @@ fn finished() -> Outcome {
     Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 12 }
 }
 
-/// A record of the data folder: what decodes is encoded to something that decodes to the same.
+/// A record of the data directory: what decodes is encoded to something that decodes to the same.
 fn is_record<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
     let Ok(record) = decode::<T>(bytes) else { return false };
     let again: T = decode(&encode(&record)).expect("what was encoded decodes");
@@ -95,7 +95,7 @@ fn is_record<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
 }
 
 #[test]
-fn fuzz_folder_files() {
+fn fuzz_dir_files() {
     let work = Work {
         jid: jid(1),
         minion: MinionId::new("web-1").expect("an id"),
@@ -110,18 +110,18 @@ fn fuzz_folder_files() {
         host: None,
     };
     let master_list = KeptMasterList { ca: testing::ca().public_key(), master_list: testing::master_list(3, 1, &[1, 2]) };
-    saltern_wire::keep!("folder_files", "born", encode(&Born { incarnation: 7 }));
-    saltern_wire::keep!("folder_files", "facts", encode(&ReportedFacts::default()));
-    saltern_wire::keep!("folder_files", "mine", encode(&MineFile { reserved: 9, names: ["a".into()].into() }));
-    saltern_wire::keep!("folder_files", "started", encode(&work));
-    saltern_wire::keep!("folder_files", "directory", encode(&master_list));
-    saltern_wire::fuzz!("folder_files", |bytes: &[u8]| {
+    saltern_wire::keep!("dir_files", "born", encode(&Born { incarnation: 7 }));
+    saltern_wire::keep!("dir_files", "facts", encode(&ReportedFacts::default()));
+    saltern_wire::keep!("dir_files", "mine", encode(&MineFile { reserved: 9, names: ["a".into()].into() }));
+    saltern_wire::keep!("dir_files", "started", encode(&work));
+    saltern_wire::keep!("dir_files", "directory", encode(&master_list));
+    saltern_wire::fuzz!("dir_files", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         for name in ["born", "facts", "directory", "grains"] {
             disk.replace(&Path::new("/data").join(name), bytes).expect("written");
         }
-        let folder = Folder::at(disk, "/data");
-        let kept = folder.master_list();
+        let dir = Directory::at(disk, "/data");
+        let kept = dir.master_list();
         let is_known = [
             is_record::<Born>(bytes),
             is_record::<ReportedFacts>(bytes),
@@ -136,7 +136,7 @@ fn fuzz_folder_files() {
                 assert_eq!(trust.generation(), 3, "only what was signed is obeyed");
             }
         }
-        let _ = (folder.grains(), folder.reported_facts());
+        let _ = (dir.grains(), dir.reported_facts());
         is_known.contains(&true)
     });
 }

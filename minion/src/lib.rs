@@ -5,7 +5,7 @@
 //!   agent                        the loop; everything below is what it decides with and acts through
 //!     trust · rules · ledger     whom to obey, what to run            pure
 //!     attach · delivery          where to attach, what to send        pure
-//!     folder · journal · outbox  what is on disk
+//!     directory · journal · outbox  what is on disk
 //!     mine · grains              what it publishes of itself
 //!     executor · supervisor      where jobs run
 //!     refusals                   what was not taken, counted
@@ -13,7 +13,7 @@
 //!     saltern_states             runs of states, and how they reach the masters
 //! ```
 //!
-//! **Invariants.** A job starts at most once in the life of a data folder. An outcome leaves the disk only after the truth
+//! **Invariants.** A job starts at most once in the life of a data directory. An outcome leaves the disk only after the truth
 //! has it. Only masters of the newest verified master list are obeyed. The end of the agent is not the end of its jobs.
 //!
 //! **It refuses** Raft and RocksDB, trust on first use, and to guess: a job lost in a crash is reported as interrupted, and what
@@ -46,4 +46,4 @@ pub use agent::{Agent, AgentHandle, StartError, Status};
 pub use config::Config;
 pub use executor::{Executor, InProcess};
 pub use saltern_modules as modules;
-pub use saltern_modules::{folder, grains};
+pub use saltern_modules::{dir, grains};

@@ -4,7 +4,7 @@
 //! are used, so a crash skips numbers and repeats none. A newer report of a function takes the place of an older one that
 //! is still waiting. A caller is answered when a report at least as new as its own is committed.
 
-use crate::folder::{Folder, FolderError};
+use crate::dir::{Directory, DirectoryError};
 use saltern_wire::codec::Encoded;
 use saltern_wire::limits::MINE_VALUE_BYTES_MAX;
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -35,7 +35,7 @@ impl Encoded for MineFile {
     const KIND: u8 = 205;
 }
 
-/// Name of the file in the data folder.
+/// Name of the file in the data directory.
 const FILE: &str = "mine";
 
 /// Why a value is not reported.
@@ -54,7 +54,7 @@ pub enum MineError {
     Full,
     /// The counter cannot be kept.
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] DirectoryError),
     /// The master refused it for good.
     #[error("the master refused the mine report: {0}")]
     Refused(String),
@@ -71,7 +71,7 @@ struct Pending {
 
 /// The mine values of this minion.
 pub struct MineValues {
-    folder: Folder,
+    dir: Directory,
     incarnation: u64,
     next: u64,
     file: MineFile,
@@ -87,10 +87,10 @@ fn digest(value: &Value) -> [u8; 32] {
 
 impl MineValues {
     /// Goes on where the file says.
-    pub fn open(folder: Folder, incarnation: u64) -> Result<Self, FolderError> {
-        let file: MineFile = folder.record(FILE)?.unwrap_or_default();
+    pub fn open(dir: Directory, incarnation: u64) -> Result<Self, DirectoryError> {
+        let file: MineFile = dir.record(FILE)?.unwrap_or_default();
         Ok(Self {
-            folder,
+            dir,
             incarnation,
             next: file.reserved,
             file,
@@ -164,9 +164,9 @@ impl MineValues {
         Ok(wanted)
     }
 
-    fn keep(&mut self, file: MineFile) -> Result<(), FolderError> {
+    fn keep(&mut self, file: MineFile) -> Result<(), DirectoryError> {
         if file != self.file {
-            self.folder.keep_record(FILE, &file)?;
+            self.dir.keep_record(FILE, &file)?;
             self.file = file;
         }
         Ok(())
@@ -271,8 +271,8 @@ mod tests {
     use std::sync::Arc;
 
     fn values(disk: &Arc<MemoryDisk>) -> MineValues {
-        let folder = Folder::open(disk.clone(), "/m").expect("opens");
-        MineValues::open(folder, 7).expect("opens")
+        let dir = Directory::open(disk.clone(), "/m").expect("opens");
+        MineValues::open(dir, 7).expect("opens")
     }
 
     fn stamps(reports: &[MineReport]) -> Vec<(String, MineStamp)> {

@@ -1,7 +1,7 @@
 //! The outbox: outcomes that are on disk and not committed yet, one file a job.
 //!
 //! ```text
-//!   outbox/JID = BLAKE3(body) 32 bytes · body: the encoded outcome           temporary name, fsync, rename, fsync folder
+//!   outbox/JID = BLAKE3(body) 32 bytes · body: the encoded outcome           temporary name, fsync, rename, fsync directory
 //! ```
 //!
 //! **Invariants.** A file is written once, by the process that ran the job (the supervisor or the agent), and removed only
@@ -33,16 +33,16 @@ pub struct OutboxError {
     pub source: std::io::Error,
 }
 
-/// Writes the outcome of `jid` into the outbox folder and returns when it is on disk. An outcome that is larger than any
+/// Writes the outcome of `jid` into the outbox directory and returns when it is on disk. An outcome that is larger than any
 /// return may be is replaced by a failure that says so.
-pub fn write(disk: &dyn Disk, folder: &Path, jid: JobId, outcome: &Outcome) -> Result<(), OutboxError> {
+pub fn write(disk: &dyn Disk, dir: &Path, jid: JobId, outcome: &Outcome) -> Result<(), OutboxError> {
     let mut body = encode(outcome);
     if body.len() > RETURN_BYTES_MAX {
         body = encode(&oversized(outcome, body.len()));
     }
     let mut bytes = blake3::hash(&body).as_bytes().to_vec();
     bytes.extend_from_slice(&body);
-    let path = folder.join(jid.to_string());
+    let path = dir.join(jid.to_string());
     let mut before_rename = || {
         fault_point!("outbox.rename.before", cause => return Err(std::io::Error::other(cause)));
         Ok(())
@@ -66,7 +66,7 @@ fn oversized(outcome: &Outcome, len: usize) -> Outcome {
 /// The outcomes that wait.
 pub struct Outbox {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
     /// Length of each file, in bytes.
     files: BTreeMap<JobId, u64>,
     bytes: u64,
@@ -74,9 +74,9 @@ pub struct Outbox {
 
 impl Outbox {
     /// Looks at every file once.
-    pub fn open(disk: Arc<dyn Disk>, folder: PathBuf) -> Result<Self, OutboxError> {
-        let names = disk.list(&folder).map_err(|source| OutboxError { path: folder.clone(), source })?;
-        let mut outbox = Self { disk, folder, files: BTreeMap::new(), bytes: 0 };
+    pub fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> Result<Self, OutboxError> {
+        let names = disk.list(&dir).map_err(|source| OutboxError { path: dir.clone(), source })?;
+        let mut outbox = Self { disk, dir, files: BTreeMap::new(), bytes: 0 };
         for jid in names.iter().filter_map(|name| name.parse().ok()) {
             outbox.notice(jid)?;
         }
@@ -88,7 +88,7 @@ impl Outbox {
         if self.files.contains_key(&jid) {
             return Ok(true);
         }
-        let path = self.folder.join(jid.to_string());
+        let path = self.dir.join(jid.to_string());
         let read = self.disk.read(&path, FILE_BYTES_MAX).map_err(|source| OutboxError { path, source })?;
         let Some(bytes) = read else { return Ok(false) };
         self.files.insert(jid, bytes.len() as u64);
@@ -98,7 +98,7 @@ impl Outbox {
 
     /// Writes an outcome that this process made.
     pub fn put(&mut self, jid: JobId, outcome: &Outcome) -> Result<(), OutboxError> {
-        write(self.disk.as_ref(), &self.folder, jid, outcome)?;
+        write(self.disk.as_ref(), &self.dir, jid, outcome)?;
         self.notice(jid).map(drop)
     }
 
@@ -110,7 +110,7 @@ impl Outbox {
 
     /// The outcome of `jid`, cut into parts. A damaged file is set aside and an outcome that says so is put in its place.
     pub fn load(&mut self, jid: JobId) -> Result<Vec<ReturnPart>, OutboxError> {
-        let path = self.folder.join(jid.to_string());
+        let path = self.dir.join(jid.to_string());
         let failed = |source| OutboxError { path: path.clone(), source };
         let bytes = self.disk.read(&path, FILE_BYTES_MAX).map_err(failed)?.unwrap_or_default();
         if let Some(parts) = parts_of(jid, &bytes) {
@@ -131,7 +131,7 @@ impl Outbox {
 
     /// Removes a committed outcome.
     pub fn remove(&mut self, jid: JobId) -> Result<(), OutboxError> {
-        let path = self.folder.join(jid.to_string());
+        let path = self.dir.join(jid.to_string());
         self.disk.remove(&path).map_err(|source| OutboxError { path, source })?;
         self.forget(jid);
         Ok(())
@@ -139,8 +139,8 @@ impl Outbox {
 
     /// Renames an outcome so that an operator can find it and the agent no longer sends it.
     pub fn set_aside(&mut self, jid: JobId) -> Result<(), OutboxError> {
-        let path = self.folder.join(jid.to_string());
-        let aside = self.folder.join(format!("{jid}.aside"));
+        let path = self.dir.join(jid.to_string());
+        let aside = self.dir.join(format!("{jid}.aside"));
         let read = self.disk.read(&path, FILE_BYTES_MAX);
         if let Some(bytes) = read.map_err(|source| OutboxError { path: path.clone(), source })? {
             self.disk.replace(&aside, &bytes).map_err(|source| OutboxError { path: aside, source })?;
@@ -204,17 +204,17 @@ mod tests {
     #[test]
     fn outcomes_outlive_the_process_and_go_when_told() {
         let disk = Arc::new(MemoryDisk::default());
-        let folder = Path::new("/outbox");
-        write(disk.as_ref(), folder, jid(1), &outcome("a")).expect("written");
-        write(disk.as_ref(), folder, jid(2), &outcome("b")).expect("written");
-        disk.replace(&folder.join("half.tmp"), b"x").expect("written");
-        let mut outbox = Outbox::open(disk.clone(), folder.into()).expect("opens");
+        let dir = Path::new("/outbox");
+        write(disk.as_ref(), dir, jid(1), &outcome("a")).expect("written");
+        write(disk.as_ref(), dir, jid(2), &outcome("b")).expect("written");
+        disk.replace(&dir.join("half.tmp"), b"x").expect("written");
+        let mut outbox = Outbox::open(disk.clone(), dir.into()).expect("opens");
         assert_eq!(outbox.jobs().collect::<Vec<_>>(), [jid(1), jid(2)]);
         assert_eq!(value_of(&outbox.load(jid(2)).expect("read")), outcome("b"));
         let bytes = outbox.bytes();
         outbox.remove(jid(1)).expect("removed");
         assert!(outbox.bytes() < bytes && outbox.bytes() > 0);
-        let again = Outbox::open(disk, folder.into()).expect("opens");
+        let again = Outbox::open(disk, dir.into()).expect("opens");
         assert_eq!((again.jobs().collect::<Vec<_>>(), again.bytes()), (vec![jid(2)], outbox.bytes()));
     }
 

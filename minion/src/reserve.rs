@@ -1,12 +1,12 @@
 //! Disk space that a minion reserves, so that on a full disk a cleanup job can still start and report its outcome.
 //!
-//! The reserve is a folder of small files. A write that fails for want of blocks, inodes or quota removes one of them and tries again;
+//! The reserve is a directory of small files. A write that fails for want of blocks, inodes or quota removes one of them and tries again;
 //! the agent puts them back when it can.
 //!
 //! **It refuses** to spend itself on a large result, which waits in its supervisor until there is room. It cannot help on a read-only
 //! disk: there the minion refuses jobs that change something, because without a journal it could start them twice.
 
-use crate::folder::Folder;
+use crate::dir::Directory;
 use rustix::fs::{Access, access, statvfs};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
@@ -25,7 +25,7 @@ const FILES_PER_JOB: usize = 4;
 /// Largest write that may use the reserve, in bytes.
 const WRITE_BYTES_MAX: usize = FILES * FILE_BYTES / 4;
 
-/// What is wrong with a data folder.
+/// What is wrong with a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trouble {
     /// A sentence for operators.
@@ -34,16 +34,16 @@ pub struct Trouble {
     pub refuses_jobs: bool,
 }
 
-/// The machine's disk, with the reserve of one data folder to fall back on.
+/// The machine's disk, with the reserve of one data directory to fall back on.
 #[derive(Debug, Clone)]
 pub struct Reserve {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Reserve {
-    /// The reserve of the data folder `root`.
+    /// The reserve of the data directory `root`.
     pub fn of(root: &Path) -> Self {
-        Self { folder: root.join("reserve") }
+        Self { dir: root.join("reserve") }
     }
 
     /// Tries a write of `len` bytes until it finds room or the reserve is used up.
@@ -60,25 +60,25 @@ impl Reserve {
         }
     }
 
-    /// Makes anew what has vanished from `folder` or was spent of the reserve, and says what is wrong. Writes nothing on a sound disk.
-    pub fn repair(&self, folder: &Folder) -> Option<Trouble> {
-        let error = self.refill(folder).err()?;
+    /// Makes anew what has vanished from `dir` or was spent of the reserve, and says what is wrong. Writes nothing on a sound disk.
+    pub fn repair(&self, dir: &Directory) -> Option<Trouble> {
+        let error = self.refill(dir).err()?;
         let refuses_jobs = !is_full(&error) || self.files().filter(|file| file.exists()).count() < FILES_PER_JOB;
         let so = if refuses_jobs {
             "it refuses jobs that change something"
         } else {
             "jobs with short results run on its reserve"
         };
-        let text = format!("its data folder {} cannot be written ({error}): {so}", folder.root().display());
+        let text = format!("its data directory {} cannot be written ({error}): {so}", dir.root().display());
         Some(Trouble { text, refuses_jobs })
     }
 
-    fn refill(&self, folder: &Folder) -> Result<()> {
+    fn refill(&self, dir: &Directory) -> Result<()> {
         // The root is not made anew: key and journal went with it.
-        access(folder.root(), Access::WRITE_OK)?;
-        for path in [folder.outbox(), folder.jobs(), self.folder.clone()] {
+        access(dir.root(), Access::WRITE_OK)?;
+        for path in [dir.outbox(), dir.jobs(), self.dir.clone()] {
             if !path.is_dir() {
-                self.make_folder(&path)?;
+                self.make_dir(&path)?;
             }
             access(&path, Access::WRITE_OK)?;
         }
@@ -88,7 +88,7 @@ impl Reserve {
             blake3::Hasher::new().update(file.as_os_str().as_encoded_bytes()).finalize_xof().fill(&mut bytes);
             std::fs::write(&file, bytes).inspect_err(|_| drop(std::fs::remove_file(&file)))?;
         }
-        let disk = statvfs(folder.root())?;
+        let disk = statvfs(dir.root())?;
         let blocks = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
         // A file system that does not count blocks or inodes says that it has none at all.
         if disk.f_files > 0 && disk.f_favail < FILES_PER_JOB as u64 {
@@ -101,7 +101,7 @@ impl Reserve {
     }
 
     fn files(&self) -> impl Iterator<Item = PathBuf> {
-        (0..FILES).map(|number| self.folder.join(number.to_string()))
+        (0..FILES).map(|number| self.dir.join(number.to_string()))
     }
 }
 
@@ -134,12 +134,12 @@ impl Disk for Reserve {
         SystemDisk.remove(path)
     }
 
-    fn list(&self, folder: &Path) -> Result<Vec<String>> {
-        SystemDisk.list(folder)
+    fn list(&self, dir: &Path) -> Result<Vec<String>> {
+        SystemDisk.list(dir)
     }
 
-    fn make_folder(&self, folder: &Path) -> Result<()> {
-        self.spend_on(0, || SystemDisk.make_folder(folder))
+    fn make_dir(&self, dir: &Path) -> Result<()> {
+        self.spend_on(0, || SystemDisk.make_dir(dir))
     }
 }
 
@@ -156,13 +156,13 @@ mod tests {
 
     #[test]
     fn the_reserve_goes_to_short_writes_that_lack_room_and_comes_back() {
-        let root = tempfile::tempdir().expect("a folder");
-        let (reserve, folder) = (Reserve::of(root.path()), Folder::at(Arc::new(SystemDisk), root.path()));
+        let root = tempfile::tempdir().expect("a directory");
+        let (reserve, dir) = (Reserve::of(root.path()), Directory::at(Arc::new(SystemDisk), root.path()));
         let left = || reserve.files().filter(|file| file.exists()).count();
         for (errno, len, spent) in
             [(Errno::NOSPC, 1, 2), (Errno::DQUOT, 1, 2), (Errno::ROFS, 1, 0), (Errno::NOSPC, usize::MAX, 0)]
         {
-            assert_eq!((reserve.repair(&folder), left()), (None, FILES));
+            assert_eq!((reserve.repair(&dir), left()), (None, FILES));
             let written = reserve.spend_on(len, || if left() > FILES - 2 { Err(errno.into()) } else { Ok(()) });
             assert_eq!((written.is_ok(), FILES - left()), (spent > 0, spent), "{errno}");
         }

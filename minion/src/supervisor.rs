@@ -10,11 +10,11 @@
 //! `started` itself before it reports the job as interrupted, so that a supervisor that comes late does nothing.
 //!
 //! An unwritable disk loses no outcome. A supervisor that cannot write `started` runs nothing and says why; one that cannot write its
-//! outcome keeps it in memory and retries, until it succeeds or the data folder is gone. A killed supervisor leaves its command behind;
+//! outcome keeps it in memory and retries, until it succeeds or the data directory is gone. A killed supervisor leaves its command behind;
 //! the agent ends it (see [`crate::modules::remains`]) before it reports the job as interrupted.
 
 use crate::executor::{Executor, Work, killed};
-use crate::folder::Folder;
+use crate::dir::Directory;
 use crate::modules::remains::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError};
 use crate::reserve::{Reserve, Trouble};
@@ -53,43 +53,43 @@ const KEEP_AGAIN_MAX: Duration = Duration::from_secs(5);
 /// Starts supervisors from this program.
 pub struct Supervised {
     program: PathBuf,
-    folder: Folder,
+    dir: Directory,
     tasks: TaskTracker,
 }
 
 impl Supervised {
     /// Supervisors are `program supervise`. `/proc/self/exe` is this very program, even after an upgrade replaced its file.
-    pub fn new(program: impl Into<PathBuf>, folder: Folder) -> Self {
-        Self { program: program.into(), folder, tasks: TaskTracker::new() }
+    pub fn new(program: impl Into<PathBuf>, dir: Directory) -> Self {
+        Self { program: program.into(), dir, tasks: TaskTracker::new() }
     }
 
     /// The lock of a job, if no process holds it.
     fn free_lock(&self, jid: JobId) -> io::Result<Option<File>> {
-        try_lock(&self.folder, jid)
+        try_lock(&self.dir, jid)
     }
 }
 
 impl Executor for Supervised {
     fn facts(&self) -> Map {
-        grains::facts_with_tree(&self.folder)
+        grains::facts_with_tree(&self.dir)
     }
 
     fn call(&self, context: Context, call: modules::Invocation) -> futures::future::BoxFuture<'static, Outcome> {
-        let data_dir = self.folder.root().to_owned();
+        let data_dir = self.dir.root().to_owned();
         Box::pin(async move {
             let outcome = modules::run(context, call).await;
             KnownSecrets::load(&data_dir).masked(outcome)
         })
     }
 
-    fn check_folder(&self) -> Option<Trouble> {
-        Reserve::of(self.folder.root()).repair(&self.folder)
+    fn check_dir(&self) -> Option<Trouble> {
+        Reserve::of(self.dir.root()).repair(&self.dir)
     }
 
     fn start(&self, work: Work, _: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
         let jid = work.jid;
         let mut command = tokio::process::Command::new(&self.program);
-        command.arg("supervise").arg("--data-dir").arg(self.folder.root());
+        command.arg("supervise").arg("--data-dir").arg(self.dir.root());
         command.env(JOB_VARIABLE, jid.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(false);
         let mut child = command.spawn()?;
@@ -113,21 +113,21 @@ impl Executor for Supervised {
 
     fn is_living(&self, jid: JobId) -> io::Result<bool> {
         let Some(lock) = self.free_lock(jid)? else { return Ok(true) };
-        let path = self.folder.job_started(jid);
-        if self.folder.disk().read(&path, WORK_BYTES_MAX as u64)?.is_none() {
+        let path = self.dir.job_started(jid);
+        if self.dir.disk().read(&path, WORK_BYTES_MAX as u64)?.is_none() {
             // Not an encoded `Work`: the file only says that the job must not start any more.
-            self.folder.disk().replace(&path, b"void")?;
+            self.dir.disk().replace(&path, b"void")?;
         }
         drop(lock);
         Ok(false)
     }
 
     fn progress(&self, jid: JobId) -> Option<String> {
-        saltern_states::progress(self.folder.root(), jid)
+        saltern_states::progress(self.dir.root(), jid)
     }
 
     fn started(&self, jid: JobId) -> Option<Work> {
-        let read = self.folder.disk().read(&self.folder.job_started(jid), WORK_BYTES_MAX as u64);
+        let read = self.dir.disk().read(&self.dir.job_started(jid), WORK_BYTES_MAX as u64);
         decode(&read.ok()??).ok()
     }
 
@@ -155,10 +155,10 @@ impl Executor for Supervised {
 }
 
 /// Takes the lock of a job, whose file is made if need be; `None` if another process holds it.
-fn try_lock(folder: &Folder, jid: JobId) -> io::Result<Option<File>> {
+fn try_lock(dir: &Directory, jid: JobId) -> io::Result<Option<File>> {
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
-    let file = Reserve::of(folder.root()).spend_on(0, || options.open(folder.job_lock(jid)))?;
+    let file = Reserve::of(dir.root()).spend_on(0, || options.open(dir.job_lock(jid)))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Some(file)),
         Err(Errno::WOULDBLOCK) => Ok(None),
@@ -169,7 +169,7 @@ fn try_lock(folder: &Folder, jid: JobId) -> io::Result<Option<File>> {
 /// Why a supervisor did not run its job.
 #[derive(Debug, thiserror::Error)]
 pub enum SuperviseError {
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error("{}: {source}", path.display())]
     Disk {
         /// Which file.
@@ -189,19 +189,19 @@ pub enum SuperviseError {
 }
 
 /// The supervisor process: reads its work from standard input and runs it once.
-pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), SuperviseError> {
+pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), SuperviseError> {
     // A terminal that closes, or a Ctrl-C meant for the agent, does not reach a session of our own. It fails only for a
     // process that leads its group, which was then started by hand and keeps its terminal.
     let _ = rustix::process::setsid();
     let mut work = read_work()?;
     let jid = work.jid;
     let disk_error = |path: PathBuf| move |source| SuperviseError::Disk { path, source };
-    let path = folder.job_lock(jid);
-    let Some(lock) = try_lock(&folder, jid).map_err(disk_error(path.clone()))? else {
+    let path = dir.job_lock(jid);
+    let Some(lock) = try_lock(&dir, jid).map_err(disk_error(path.clone()))? else {
         return Err(SuperviseError::Started(jid));
     };
-    let path = folder.job_started(jid);
-    let found = folder.disk().read(&path, WORK_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
+    let path = dir.job_started(jid);
+    let found = dir.disk().read(&path, WORK_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
     if found.is_some() {
         return Err(SuperviseError::Started(jid));
     }
@@ -209,10 +209,10 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     let mut term = signal(SignalKind::terminate()).map_err(disk_error("SIGTERM".into()))?;
     let (grains, settings) = work.host.take().unwrap_or_default();
     work.pid = std::process::id();
-    if let Err(error) = folder.disk().replace(&path, &encode(&work)) {
+    if let Err(error) = dir.disk().replace(&path, &encode(&work)) {
         let text = format!("the job was not started, because its mark cannot be written: {error}");
         let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
-        keep(&folder, jid, &outcome).await?;
+        keep(&dir, jid, &outcome).await?;
         return Ok(());
     }
     let context = Context {
@@ -222,29 +222,29 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
         clock,
         output_bytes_max: cast::saturating::<usize>(work.output_bytes_max),
     };
-    let masters = Arc::new(Socket::of(folder.root()));
-    let site = Site { masters: Some(masters), revisions: work.revisions.clone(), ..Site::local(folder.root().into()) };
+    let masters = Arc::new(Socket::of(dir.root()));
+    let site = Site { masters: Some(masters), revisions: work.revisions.clone(), ..Site::local(dir.root().into()) };
     fault_point!("job.run.before");
     let outcome = tokio::select! {
         biased;
         _ = term.recv() => {
             let outcome = killed(&work.function, &remains::end_own(&jid.to_string()));
-            KnownSecrets::load(folder.root()).masked(outcome)
+            KnownSecrets::load(dir.root()).masked(outcome)
         }
         outcome = saltern_states::run(context, settings, site, work.invocation()) => outcome,
     };
     fault_point!("job.run.after");
-    keep(&folder, jid, &outcome).await?;
+    keep(&dir, jid, &outcome).await?;
     drop(lock);
     Ok(())
 }
 
-/// Writes the outcome, retrying while the disk refuses it. Gives up only if the data folder is gone: no agent will look for it then.
-async fn keep(folder: &Folder, jid: JobId, outcome: &Outcome) -> Result<(), SuperviseError> {
+/// Writes the outcome, retrying while the disk refuses it. Gives up only if the data directory is gone: no agent will look for it then.
+async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), SuperviseError> {
     let mut pause = KEEP_AGAIN_FIRST;
     loop {
-        let Err(error) = outbox::write(folder.disk().as_ref(), &folder.outbox(), jid, outcome) else { return Ok(()) };
-        if !folder.root().is_dir() {
+        let Err(error) = outbox::write(dir.disk().as_ref(), &dir.outbox(), jid, outcome) else { return Ok(()) };
+        if !dir.root().is_dir() {
             return Err(error.into());
         }
         // The agent that would read it may be gone.

@@ -62,14 +62,14 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
-    fn list(&self, folder: &Path) -> Result<Vec<String>> {
+    fn list(&self, dir: &Path) -> Result<Vec<String>> {
         let inside = |path: &PathBuf| {
-            (path.parent() == Some(folder)).then(|| path.file_name().and_then(|name| name.to_str()).map(str::to_owned))
+            (path.parent() == Some(dir)).then(|| path.file_name().and_then(|name| name.to_str()).map(str::to_owned))
         };
         Ok(self.files.lock().keys().filter_map(inside).flatten().collect())
     }
 
-    fn make_folder(&self, _folder: &Path) -> Result<()> {
+    fn make_dir(&self, _dir: &Path) -> Result<()> {
         Ok(())
     }
 }

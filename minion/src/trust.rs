@@ -5,7 +5,7 @@
 //! and its generation is higher: so a removed master cannot bring itself back and a fenced generation stays fenced. A job is
 //! obeyed only with the signature of a master in the master list over the very bytes that are run.
 
-use crate::folder::KeptMasterList;
+use crate::dir::KeptMasterList;
 use saltern_wire::crypto::{Fingerprint, PublicKey, SignatureError, Signed, Verified};
 use saltern_wire::handshake::Expectation;
 use saltern_wire::job::Job;

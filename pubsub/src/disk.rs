@@ -1,7 +1,7 @@
 //! Small files, kept durably.
 //!
-//! **Invariants.** After `replace`, `append` or `remove` returned, the change survives a power cut: file and folder were
-//! synced. A reader never sees half a file. Files are made with mode 0600 and folders with 0700. Errors name the path.
+//! **Invariants.** After `replace`, `append` or `remove` returned, the change survives a power cut: file and directory were
+//! synced. A reader never sees half a file. Files are made with mode 0600 and directories with 0700. Errors name the path.
 //!
 //! One writer per file: two that replace the same file at the same time would share its temporary name.
 
@@ -24,14 +24,14 @@ fn at(path: &Path) -> impl FnOnce(Error) -> Error {
     move |error| Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// The folder that holds `path`.
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+/// The directory that holds `path`.
+fn dir_of(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes the entries of a folder durable.
-fn sync_folder(folder: &Path) -> Result<()> {
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))
+/// Makes the entries of a directory durable.
+fn sync_dir(dir: &Path) -> Result<()> {
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(at(dir))
 }
 
 /// Where `path` is written before it is renamed.
@@ -63,7 +63,7 @@ impl Disk for SystemDisk {
 
     fn replace_after(&self, path: &Path, bytes: &[u8], before_rename: &mut dyn FnMut() -> Result<()>) -> Result<()> {
         let temporary = temporary(path);
-        // Remove what an interrupted write left. The file is created anew and no link is followed: the folder's owner may have fewer
+        // Remove what an interrupted write left. The file is created anew and no link is followed: the directory's owner may have fewer
         // privileges than this process, and must not be able to make it overwrite another file.
         match std::fs::remove_file(&temporary) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(&temporary)(error)),
@@ -76,7 +76,7 @@ impl Disk for SystemDisk {
         written.inspect_err(|_| drop(std::fs::remove_file(&temporary))).map_err(at(&temporary))?;
         before_rename()?;
         std::fs::rename(&temporary, path).map_err(at(path))?;
-        if planted::is(Planted::RenameWithoutDirsync) { Ok(()) } else { sync_folder(folder_of(path)) }
+        if planted::is(Planted::RenameWithoutDirsync) { Ok(()) } else { sync_dir(dir_of(path)) }
     }
 
     fn append(&self, path: &Path, bytes: &[u8]) -> Result<()> {
@@ -93,26 +93,26 @@ impl Disk for SystemDisk {
         if !planted::is(Planted::JournalNotFsynced) {
             file.sync_data().map_err(at(path))?;
         }
-        if created { sync_folder(folder_of(path)) } else { Ok(()) }
+        if created { sync_dir(dir_of(path)) } else { Ok(()) }
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
         match std::fs::remove_file(path) {
-            Ok(()) => sync_folder(folder_of(path)),
+            Ok(()) => sync_dir(dir_of(path)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(at(path)(error)),
         }
     }
 
-    fn list(&self, folder: &Path) -> Result<Vec<String>> {
-        let entries = match std::fs::read_dir(folder) {
+    fn list(&self, dir: &Path) -> Result<Vec<String>> {
+        let entries = match std::fs::read_dir(dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(at(folder)(error)),
+            Err(error) => return Err(at(dir)(error)),
         };
         let mut names = Vec::new();
         for entry in entries {
-            let entry = entry.map_err(at(folder))?;
+            let entry = entry.map_err(at(dir))?;
             if !entry.file_type().map_err(at(&entry.path()))?.is_file() {
                 continue;
             }
@@ -125,16 +125,16 @@ impl Disk for SystemDisk {
         Ok(names)
     }
 
-    fn make_folder(&self, folder: &Path) -> Result<()> {
-        if folder.is_dir() {
+    fn make_dir(&self, dir: &Path) -> Result<()> {
+        if dir.is_dir() {
             return Ok(());
         }
-        let parent = folder_of(folder);
-        self.make_folder(parent)?;
-        match DirBuilder::new().mode(0o700).create(folder) {
-            Ok(()) => sync_folder(parent),
-            Err(error) if error.kind() == ErrorKind::AlreadyExists && folder.is_dir() => Ok(()),
-            Err(error) => Err(at(folder)(error)),
+        let parent = dir_of(dir);
+        self.make_dir(parent)?;
+        match DirBuilder::new().mode(0o700).create(dir) {
+            Ok(()) => sync_dir(parent),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => Ok(()),
+            Err(error) => Err(at(dir)(error)),
         }
     }
 }
@@ -150,23 +150,23 @@ mod tests {
 
     #[test]
     fn files_are_replaced_appended_listed_and_removed() {
-        let home = tempfile::tempdir().expect("temporary folder");
-        let folder = home.path().join("a/b");
-        let (disk, file) = (SystemDisk, folder.join("x"));
-        assert_eq!(disk.list(&folder).expect("list"), Vec::<String>::new());
-        disk.make_folder(&folder).expect("make");
-        disk.make_folder(&folder).expect("make again");
-        assert_eq!((mode(&folder), mode(folder.parent().expect("parent"))), (0o700, 0o700));
+        let home = tempfile::tempdir().expect("temporary directory");
+        let dir = home.path().join("a/b");
+        let (disk, file) = (SystemDisk, dir.join("x"));
+        assert_eq!(disk.list(&dir).expect("list"), Vec::<String>::new());
+        disk.make_dir(&dir).expect("make");
+        disk.make_dir(&dir).expect("make again");
+        assert_eq!((mode(&dir), mode(dir.parent().expect("parent"))), (0o700, 0o700));
         assert_eq!(disk.read(&file, 10).expect("read"), None);
         disk.replace(&file, b"one").expect("replace");
         disk.replace(&file, b"two").expect("replace");
         disk.append(&file, b" three").expect("append");
-        disk.append(&folder.join("log"), b"line\n").expect("append to a new file");
-        assert_eq!((mode(&file), mode(&folder.join("log"))), (0o600, 0o600));
+        disk.append(&dir.join("log"), b"line\n").expect("append to a new file");
+        assert_eq!((mode(&file), mode(&dir.join("log"))), (0o600, 0o600));
         assert_eq!(disk.read(&file, 9).expect("read").as_deref(), Some(b"two three".as_slice()));
         assert_eq!(disk.read(&file, 8).expect_err("too long").kind(), ErrorKind::FileTooLarge);
         std::fs::write(temporary(&file), b"torn").expect("a crash left this");
-        assert_eq!(disk.list(&folder).expect("list"), ["log", "x"]);
+        assert_eq!(disk.list(&dir).expect("list"), ["log", "x"]);
         disk.remove(&file).expect("remove");
         disk.remove(&file).expect("remove what is gone");
         assert_eq!(disk.read(&file, 10).expect("read"), None);
@@ -174,10 +174,10 @@ mod tests {
 
     #[test]
     fn errors_name_the_path() {
-        let home = tempfile::tempdir().expect("temporary folder");
-        let error = SystemDisk.replace(&home.path().join("missing/x"), b"").expect_err("no folder");
+        let home = tempfile::tempdir().expect("temporary directory");
+        let error = SystemDisk.replace(&home.path().join("missing/x"), b"").expect_err("no directory");
         assert!(error.to_string().contains("missing/x"), "{error}");
-        let error = SystemDisk.read(home.path(), 10).expect_err("a folder is no file");
+        let error = SystemDisk.read(home.path(), 10).expect_err("a directory is no file");
         assert!(error.to_string().contains(&home.path().display().to_string()), "{error}");
     }
 }

@@ -36,7 +36,7 @@ async fn settled() -> usize {
 
 /// Both ports of a master, and the transport that opened them.
 async fn ports(limits: ConnectionLimits) -> (ZmqTransport, Box<dyn Listener>, Arc<dyn Fanout>) {
-    let transport = ZmqTransport::new(limits).expect("a private folder");
+    let transport = ZmqTransport::new(limits).expect("a private directory");
     let anywhere = Address::new("127.0.0.1", 0);
     let listener = transport.listen(&anywhere).await.expect("listen");
     let fanout = transport.fanout(&anywhere).await.expect("fanout");

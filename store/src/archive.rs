@@ -1,11 +1,11 @@
-//! Exports the state of a running master as rows, and imports rows into an empty folder. Backups are made of these.
+//! Exports the state of a running master as rows, and imports rows into an empty directory. Backups are made of these.
 //!
 //! ```text
-//!   Tables ─ checkpoint ─▶ Export ─ row by row, each one checked ─▶ (archive) ─ row by row ─▶ Import ─▶ a folder for Tables::open
+//!   Tables ─ checkpoint ─▶ Export ─ row by row, each one checked ─▶ (archive) ─ row by row ─▶ Import ─▶ a directory for Tables::open
 //!                             └─▶ scratch: a copy to try out what entries would do
 //! ```
 //!
-//! **Invariants.** An export is the state at one entry, whatever is applied meanwhile; its folder goes with it. Every row is
+//! **Invariants.** An export is the state at one entry, whatever is applied meanwhile; its directory goes with it. Every row is
 //! decoded on its way out and on its way in, so that nothing leaves or enters that this build cannot read. An import counts
 //! as a state only once all of it is on the disk.
 
@@ -13,7 +13,7 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::{Batch, Direction, Engine, Kind, Kv, Span, Table};
 use crate::health::StoreHealth;
-use crate::tables::{CURRENT, FIRST, Tables, current_text, folder_name};
+use crate::tables::{CURRENT, FIRST, Tables, current_text, dir_name};
 use crate::table;
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -28,10 +28,10 @@ use std::sync::Arc;
 /// Rows of an import that are written together, in bytes.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// A state at one entry, to be read row by row. Dropping it removes its folder.
+/// A state at one entry, to be read row by row. Dropping it removes its directory.
 pub struct Export {
     engine: Arc<dyn Engine>,
-    folder: PathBuf,
+    dir: PathBuf,
     /// `None` only while it is dropped.
     kv: Option<Arc<dyn Kv>>,
     index: Index,
@@ -39,20 +39,20 @@ pub struct Export {
 }
 
 impl Export {
-    /// Takes the state as it is now, into `folder`, which is this export's own: what is there is removed.
-    pub fn begin(engine: Arc<dyn Engine>, state: &Tables, folder: &Path) -> Result<Self, StoreError> {
+    /// Takes the state as it is now, into `dir`, which is this export's own: what is there is removed.
+    pub fn begin(engine: Arc<dyn Engine>, state: &Tables, dir: &Path) -> Result<Self, StoreError> {
         let health = state.health().clone();
-        let (index, kv) = health.noted(Self::open(engine.as_ref(), state, folder))?;
-        Ok(Self { engine, folder: folder.into(), kv: Some(kv), index, health })
+        let (index, kv) = health.noted(Self::open(engine.as_ref(), state, dir))?;
+        Ok(Self { engine, dir: dir.into(), kv: Some(kv), index, health })
     }
 
-    fn open(engine: &dyn Engine, state: &Tables, folder: &Path) -> Result<(Index, Arc<dyn Kv>), StoreError> {
-        remove(engine, folder)?;
-        if let Some(parent) = folder.parent() {
-            engine.make_folder(parent)?;
+    fn open(engine: &dyn Engine, state: &Tables, dir: &Path) -> Result<(Index, Arc<dyn Kv>), StoreError> {
+        remove(engine, dir)?;
+        if let Some(parent) = dir.parent() {
+            engine.make_dir(parent)?;
         }
-        state.checkpoint(folder)?;
-        let kv = engine.open_read_only(folder, Kind::State)?;
+        state.checkpoint(dir)?;
+        let kv = engine.open_read_only(dir, Kind::State)?;
         Ok((Index::load(&kv)?, kv))
     }
 
@@ -124,23 +124,23 @@ impl Export {
 impl Drop for Export {
     fn drop(&mut self) {
         self.kv = None;
-        if let Err(error) = remove(self.engine.as_ref(), &self.folder) {
+        if let Err(error) = remove(self.engine.as_ref(), &self.dir) {
             tracing::warn!(%error, "cannot remove a backup's checkpoint; the next backup removes it");
         }
     }
 }
 
 /// Removes a checkpoint, and one that was under way.
-fn remove(engine: &dyn Engine, folder: &Path) -> Result<(), StoreError> {
-    engine.remove(folder)?;
-    engine.remove(&folder.with_extension("tmp"))
+fn remove(engine: &dyn Engine, dir: &Path) -> Result<(), StoreError> {
+    engine.remove(dir)?;
+    engine.remove(&dir.with_extension("tmp"))
 }
 
-/// A copy of `state` in `dir`, which is the copy's own, to try out what entries would do. The caller removes the folder.
+/// A copy of `state` in `dir`, which is the copy's own, to try out what entries would do. The caller removes the directory.
 pub fn scratch(engine: Arc<dyn Engine>, state: &Tables, dir: &Path) -> Result<Arc<Tables>, StoreError> {
     engine.remove(dir)?;
-    engine.make_folder(dir)?;
-    state.checkpoint(&dir.join(folder_name(FIRST)))?;
+    engine.make_dir(dir)?;
+    state.checkpoint(&dir.join(dir_name(FIRST)))?;
     engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
     Tables::open(engine, dir, StoreHealth::new())
 }
@@ -155,14 +155,14 @@ pub struct Import {
 }
 
 impl Import {
-    /// Begins in `dir`, the folder of a state, in which there must be nothing.
+    /// Begins in `dir`, the directory of a state, in which there must be nothing.
     pub fn begin(engine: Arc<dyn Engine>, dir: &Path) -> Result<Self, StoreError> {
-        engine.make_folder(dir)?;
+        engine.make_dir(dir)?;
         if let Some(name) = engine.list(dir)?.first() {
             let cause = format!("{name} is there already");
             return Err(StoreError::Engine { doing: "restoring a state", path: dir.into(), cause });
         }
-        let kv = engine.open_state(&dir.join(folder_name(FIRST)))?;
+        let kv = engine.open_state(&dir.join(dir_name(FIRST)))?;
         Ok(Self { engine, dir: dir.into(), kv, batch: Batch::default(), bytes: 0 })
     }
 

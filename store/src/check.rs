@@ -1,12 +1,12 @@
-//! Verifies a data folder that no master has open, and changes nothing in it.
+//! Verifies a data directory that no master has open, and changes nothing in it.
 //!
 //! Everything is read and decoded that a running master would ever read: the durable mark, every entry of the log, every row
 //! of every table past all caches, every file of every snapshot against its digest; then whether they fit each other.
 //!
-//! **It refuses** a folder that a master has open: what it found would not hold a moment later.
+//! **It refuses** a directory that a master has open: what it found would not hold a moment later.
 
 use crate::error::StoreError;
-use crate::folder::{Ends, LOG, SNAPSHOTS, STATE};
+use crate::dir::{Ends, LOG, SNAPSHOTS, STATE};
 use crate::index::Index;
 use crate::kv::{Engine, Kind};
 use crate::log::{LogEntry, Tail};
@@ -69,7 +69,7 @@ impl CheckReport {
         self.items.iter().any(|item| item.verdict == Verdict::Newer)
     }
 
-    /// Whether a master may start on this folder.
+    /// Whether a master may start on this directory.
     pub fn is_sound(&self) -> bool {
         self.items.iter().all(|item| !matches!(item.verdict, Verdict::Corrupt | Verdict::Newer | Verdict::Unreadable))
     }
@@ -104,8 +104,8 @@ impl CheckReport {
     }
 }
 
-/// Verifies the data folder of a master that is not running. An error means that it could not be looked at: it is in use, or
-/// it is no folder.
+/// Verifies the data directory of a master that is not running. An error means that it could not be looked at: it is in use, or
+/// it is no directory.
 pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckReport, StoreError> {
     let _held = engine.hold(&data_dir.join(LOG))?;
     let mut report = CheckReport { items: Vec::new() };
@@ -184,16 +184,16 @@ fn check_state(engine: &dyn Engine, data_dir: &Path, report: &mut CheckReport) -
         Ok(number) => number,
         Err(error) => return Ok(report.take::<u64>("the state", Err(error))),
     };
-    let folders: Vec<String> = engine.list(&dir)?.into_iter().filter(|name| name.starts_with(tables::FOLDER)).collect();
-    let live = number.map(tables::folder_name);
+    let dirs: Vec<String> = engine.list(&dir)?.into_iter().filter(|name| name.starts_with(tables::DIR)).collect();
+    let live = number.map(tables::dir_name);
     let read = || -> Result<_, StoreError> {
         let Some(live) = &live else {
-            return match folders.first() {
-                Some(folder) => Err(tables::headless(&dir, folder)),
+            return match dirs.first() {
+                Some(subdir) => Err(tables::headless(&dir, subdir)),
                 None => Ok((0, Verdict::Absent, "no state was ever made here".to_owned())),
             };
         };
-        if !folders.contains(live) {
+        if !dirs.contains(live) {
             return match number {
                 Some(tables::FIRST) => Ok((0, Verdict::Absent, format!("{live} is not made yet"))),
                 _ => Err(tables::missing(&dir, live)),
@@ -206,8 +206,8 @@ fn check_state(engine: &dyn Engine, data_dir: &Path, report: &mut CheckReport) -
         Ok((index.applied, Verdict::Sound, format!("{rows} rows in {live}, applied up to entry {}", index.applied)))
     };
     let applied = report.take("the state", read());
-    for folder in folders.iter().filter(|folder| live.as_ref() != Some(*folder)) {
-        report.add(format!("the state's folder {folder}"), Verdict::Unfinished, "an interrupted install has left it");
+    for subdir in dirs.iter().filter(|dir| live.as_ref() != Some(*dir)) {
+        report.add(format!("the state's directory {subdir}"), Verdict::Unfinished, "an interrupted install has left it");
     }
     Ok(applied)
 }

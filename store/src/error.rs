@@ -10,21 +10,21 @@ use std::path::{Path, PathBuf};
 /// A failure of this machine's storage.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The folder cannot be made, read or written.
+    /// The directory cannot be made, read or written.
     #[error(
-        "cannot use the folder {}: {source}; it must be a folder that the user running this program can read and write",
+        "cannot use the directory {}: {source}; it must be a directory that the user running this program can read and write",
         path.display()
     )]
-    Folder {
-        /// Which folder.
+    Directory {
+        /// Which directory.
         path: PathBuf,
         /// What the system said.
         source: io::Error,
     },
-    /// Another process has the folder open.
-    #[error("the folder {} is in use by another process; stop that one or choose another data folder", path.display())]
+    /// Another process has the directory open.
+    #[error("the directory {} is in use by another process; stop that one or choose another data directory", path.display())]
     Locked {
-        /// Which folder.
+        /// Which directory.
         path: PathBuf,
     },
     /// Stored bytes are not what was written. Nothing of this copy may be served, voted on or replicated.
@@ -126,7 +126,7 @@ impl StoreError {
     pub fn is_disk_full(&self) -> bool {
         match self {
             Self::Full { .. } => true,
-            Self::Folder { source, .. } => Self::is_full_io(source),
+            Self::Directory { source, .. } => Self::is_full_io(source),
             // The cause is the text of the engine, which quotes the system's error.
             Self::Corrupt { cause, .. } | Self::Snapshot { cause, .. } => Self::says_full(cause),
             Self::Locked { .. }
@@ -164,7 +164,7 @@ impl StoreError {
     pub(crate) fn is_of_the_disk(&self) -> bool {
         match self {
             Self::Full { .. } | Self::ReadOnly { .. } | Self::Descriptors { .. } | Self::Engine { .. } => true,
-            Self::Folder { .. }
+            Self::Directory { .. }
             | Self::Locked { .. }
             | Self::Corrupt { .. }
             | Self::Newer(_)

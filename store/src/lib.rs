@@ -11,13 +11,13 @@
 //!                       └────┬─────┘
 //!                            kv: rocks (the real one) | memory (the simulation)
 //!
-//!   archive: a state as rows, out and in · folder: the three opened together · mark: how far the log had come · sound: corruption seen · check: offline
+//!   archive: a state as rows, out and in · directory: the three opened together · mark: how far the log had come · sound: corruption seen · check: offline
 //! ```
 //!
 //! **Invariants.** [`machine`] is deterministic: equal logs make equal rows, on either engine. Effects of a call and the
 //! position behind them are one batch. The log acknowledges only what is synced. Everything stored is versioned and has a
 //! checksum, of ours or of the engine's blocks; what cannot be read is noted in [`StoreHealth`] and stops this master instead of
-//! being served, voted on or sent. What this crate cannot see is a data folder that was put back as a whole.
+//! being served, voted on or sent. What this crate cannot see is a data directory that was put back as a whole.
 //!
 //! **It refuses** to know about tokio, sockets, Raft or the wall clock. Calls block; a caller that must not block uses a
 //! thread of its own.
@@ -29,7 +29,7 @@ pub mod archive;
 pub mod check;
 pub mod command;
 pub mod error;
-pub mod folder;
+pub mod dir;
 mod frame;
 #[cfg(test)]
 mod fuzz;
@@ -51,7 +51,7 @@ pub mod view;
 
 pub use check::{CheckItem, CheckReport, Verdict, check};
 pub use error::StoreError;
-pub use folder::Stores;
+pub use dir::Stores;
 pub use log::{FlushBy, Log, LogEntry};
 pub use snapshot::{Manifest, Receiving, Snapshot, Snapshots};
 pub use health::StoreHealth;

@@ -1,7 +1,7 @@
 //! The durable mark: a small file beside the log that says how far the log had come.
 //!
 //! ```text
-//!   <data folder>/mark      slot 0 · 4096 bytes │ slot 1 · 4096 bytes
+//!   <data directory>/mark      slot 0 · 4096 bytes │ slot 1 · 4096 bytes
 //!   a slot                  version 1 · CRC32C 4 · length 2 · record · zeros        (the checksum covers all of it)
 //! ```
 //!
@@ -27,7 +27,7 @@ use saltern_wire::fault_point;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Its name in the data folder.
+/// Its name in the data directory.
 pub const FILE: &str = "mark";
 /// Bytes of a slot: one page, so that two slots never share one.
 pub(crate) const SLOT_BYTES: usize = 4096;

@@ -12,8 +12,8 @@ use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The folder in the data folder.
-const FOLDER: &str = "drills";
+/// The directory in the data directory.
+const DIR: &str = "drills";
 
 /// Reports that are kept: two years of one a week. The oldest goes.
 const REPORTS_MAX: usize = 100;
@@ -25,18 +25,18 @@ const SUFFIX: &str = ".json";
 #[derive(Clone)]
 pub struct Reports {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Reports {
-    /// Those in the data folder `home`.
-    pub fn in_folder(disk: Arc<dyn Disk>, home: &Path) -> Self {
-        Self { disk, folder: home.join(FOLDER) }
+    /// Those in the data directory `home`.
+    pub fn in_dir(disk: Arc<dyn Disk>, home: &Path) -> Self {
+        Self { disk, dir: home.join(DIR) }
     }
 
     /// Keeps one, durably; the same name again replaces it.
     pub fn keep(&self, name: &ReportName, report: &Value) -> std::io::Result<()> {
-        self.disk.make_folder(&self.folder)?;
+        self.disk.make_dir(&self.dir)?;
         self.disk.replace(&self.path(name), &serde_json::to_vec(report)?)?;
         let names = self.names()?;
         for old in names.iter().take(names.len().saturating_sub(REPORTS_MAX)) {
@@ -63,12 +63,12 @@ impl Reports {
 
     /// Oldest first. Whatever else lies there is none.
     fn names(&self) -> std::io::Result<Vec<ReportName>> {
-        let files = self.disk.list(&self.folder)?;
+        let files = self.disk.list(&self.dir)?;
         Ok(files.iter().filter_map(|file| file.strip_suffix(SUFFIX)?.parse().ok()).collect())
     }
 
     fn path(&self, name: &ReportName) -> PathBuf {
-        self.folder.join(format!("{name}{SUFFIX}"))
+        self.dir.join(format!("{name}{SUFFIX}"))
     }
 }
 
@@ -80,8 +80,8 @@ mod tests {
 
     #[test]
     fn the_newest_reports_are_kept_and_nothing_else_is_taken_for_one() {
-        let home = tempfile::tempdir().expect("a folder");
-        let reports = Reports::in_folder(Arc::new(SystemDisk), home.path());
+        let home = tempfile::tempdir().expect("a directory");
+        let reports = Reports::in_dir(Arc::new(SystemDisk), home.path());
         assert_eq!(reports.list(10).expect("none"), []);
         let name = |at: usize| format!("20261123-{at:06}-leader").parse::<ReportName>().expect("a name");
         for at in 0..REPORTS_MAX + 5 {

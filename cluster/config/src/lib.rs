@@ -50,7 +50,7 @@ pub struct Config {
     pub mesh_port: u16,
     /// Port of the operators' API.
     pub api_port: u16,
-    /// The data folder, mode 0700.
+    /// The data directory, mode 0700.
     pub data_dir: PathBuf,
     /// The unix socket of the operators' API.
     pub socket: PathBuf,
@@ -76,7 +76,7 @@ pub struct Config {
     pub log_compact_mib: u64,
     /// MiB of log entries that stay below a snapshot at most.
     pub log_keep_mib: u64,
-    /// What is to be kept free on the disk of the data folder, in MiB; a share of the disk if not set. See `saltern_consensus::space`.
+    /// What is to be kept free on the disk of the data directory, in MiB; a share of the disk if not set. See `saltern_consensus::space`.
     pub disk_reserve_mib: Option<u64>,
     /// How many minions this master is to have room for: it does not start where the system does not give it what they need. If
     /// not set, it serves as many as it has file descriptors for.
@@ -90,7 +90,7 @@ pub struct Config {
     pub backup: Option<BackupPlan>,
     /// Where this master copies the audit log to.
     pub audit_copies: Vec<AuditDestination>,
-    /// The folders and remotes that this master follows.
+    /// The directories and remotes that this master follows.
     pub sources: SourcesConfig,
     /// Replicated settings as `init` seeds them.
     pub seeds: Settings,
@@ -113,7 +113,7 @@ pub enum AuditDestination {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupPlan {
     /// Where to. Every master that has one writes its own; one or two of them are enough.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// How often.
     pub every: Duration,
     /// How many are kept.

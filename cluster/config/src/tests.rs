@@ -56,9 +56,9 @@ fn tcp_congestion_is_bbr_unless_it_names_another_algorithm() {
 }
 
 #[test]
-fn a_folder_makes_a_plan_of_backups_and_nothing_else_does() {
-    let plan = |folder: &str, seconds, keep| {
-        Some(BackupPlan { folder: folder.into(), every: Duration::from_secs(seconds), keep })
+fn a_directory_makes_a_plan_of_backups_and_nothing_else_does() {
+    let plan = |dir: &str, seconds, keep| {
+        Some(BackupPlan { dir: dir.into(), every: Duration::from_secs(seconds), keep })
     };
     assert_eq!(load("id: m1\n").expect("good").backup, None);
     assert_eq!(load("id: m1\nbackup_dir: /b\n").expect("good").backup, plan("/b", 3600, 24));
@@ -130,13 +130,13 @@ fn contradictions_are_refused() {
 
 #[test]
 fn flags_win_over_environment_over_drop_ins_over_the_file() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let config = folder.path().join("master.yaml");
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = dir.path().join("master.yaml");
     fs::write(&config, "id: file\nregion: file\nzone: file\npublish_port: 1001\n").expect("written");
-    fs::create_dir(folder.path().join("master.d")).expect("made");
-    fs::write(folder.path().join("master.d/20-b.yaml"), "id: b\nregion: b\n").expect("written");
-    fs::write(folder.path().join("master.d/10-a.yaml"), "id: a\nregion: a\nzone: a\n").expect("written");
-    fs::write(folder.path().join("master.d/README"), "not: yaml: at all").expect("written");
+    fs::create_dir(dir.path().join("master.d")).expect("made");
+    fs::write(dir.path().join("master.d/20-b.yaml"), "id: b\nregion: b\n").expect("written");
+    fs::write(dir.path().join("master.d/10-a.yaml"), "id: a\nregion: a\nzone: a\n").expect("written");
+    fs::write(dir.path().join("master.d/README"), "not: yaml: at all").expect("written");
     let environment = [("SALTERN_MASTER_ID", "env"), ("SALTERN_MASTER_RET_PORT", "1002"), ("PATH", "/bin")];
     let environment = environment.map(|(name, text)| (name.to_owned(), text.to_owned()));
     let flags =
@@ -153,8 +153,8 @@ fn every_place_is_named_when_it_is_wrong() {
     assert!(error.to_string().starts_with("/nowhere/master.yaml: "), "{error}");
     assert_eq!(error.exit_code(), 78);
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let config = folder.path().join("master.yaml");
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = dir.path().join("master.yaml");
     fs::write(&config, "").expect("written");
     let here = Flags { config: Some(config), ..Flags::default() };
     let variable = |name: &str, text: &str| Config::load(&here, [(name.into(), text.into())], "host");

@@ -58,9 +58,9 @@ pub struct Quarantine {
 }
 
 impl Quarantine {
-    /// The quarantine of a data folder, if there is one. An error means that the folder cannot be read at all.
-    pub fn read(disk: &dyn Disk, folder: &Path) -> std::io::Result<Option<Self>> {
-        let Some(bytes) = disk.read(&folder.join(QUARANTINE_FILE), FILE_BYTES_MAX)? else { return Ok(None) };
+    /// The quarantine of a data directory, if there is one. An error means that the directory cannot be read at all.
+    pub fn read(disk: &dyn Disk, dir: &Path) -> std::io::Result<Option<Self>> {
+        let Some(bytes) = disk.read(&dir.join(QUARANTINE_FILE), FILE_BYTES_MAX)? else { return Ok(None) };
         let unreadable = |error: serde_json::Error| Self {
             master: MasterId(0),
             name: String::new(),
@@ -71,14 +71,14 @@ impl Quarantine {
     }
 
     /// Writes the quarantine durably. The first one stays: what came after it is a consequence.
-    pub fn write(&self, disk: &dyn Disk, folder: &Path) -> std::io::Result<()> {
-        if Self::read(disk, folder)?.is_some() { Ok(()) } else { self.replace(disk, folder) }
+    pub fn write(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
+        if Self::read(disk, dir)?.is_some() { Ok(()) } else { self.replace(disk, dir) }
     }
 
     /// Writes the quarantine durably, in place of any other.
-    pub fn replace(&self, disk: &dyn Disk, folder: &Path) -> std::io::Result<()> {
+    pub fn replace(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
         let text = serde_json::to_string_pretty(self).map_err(std::io::Error::other)?;
-        disk.replace(&folder.join(QUARANTINE_FILE), format!("{text}\n").as_bytes())
+        disk.replace(&dir.join(QUARANTINE_FILE), format!("{text}\n").as_bytes())
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn the_first_cause_stays_and_a_torn_file_still_counts() {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         assert_eq!(Quarantine::read(&SystemDisk, home.path()).expect("readable"), None);
         quarantine("log entry 7 is corrupt").write(&SystemDisk, home.path()).expect("written");
         quarantine("a consequence").write(&SystemDisk, home.path()).expect("written");

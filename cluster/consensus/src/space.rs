@@ -11,7 +11,7 @@
 //! **Invariants.** What is refused was handed to no log. The level of a proposal is that of the leader and of the roomiest
 //! majority of the voters, whichever is worse: one full disk of three stops no write once another master leads. A master that
 //! is exhausted still answers heartbeats and votes, so that a full disk is never an election; it goes on where it stopped when
-//! there is room, without a restart. Refusals name the master, the folder, what is free and what to do.
+//! there is room, without a restart. Refusals name the master, the directory, what is free and what to do.
 //!
 //! **It refuses** to guess what others need the disk for, and to delete anything: the reserve is what lets the last entries,
 //! the tables' own work and an orderly restart through.
@@ -125,8 +125,9 @@ pub struct DiskSpace {
     pub master: MasterId,
     /// Its name.
     pub name: String,
-    /// Its data folder, for people.
-    pub folder: String,
+    /// Its data directory, for people.
+    #[serde(rename = "folder")]
+    pub dir: String,
     /// Free for this user, in bytes.
     pub free_bytes: u64,
     /// To be kept free, in bytes.
@@ -149,7 +150,7 @@ impl fmt::Display for DiskSpace {
             self.name,
             self.level().name(),
             mib(self.free_bytes),
-            self.folder,
+            self.dir,
             mib(self.reserve_bytes)
         )
     }
@@ -181,8 +182,8 @@ pub struct Watched {
     pub master: MasterId,
     /// Its name.
     pub name: String,
-    /// Its data folder.
-    pub folder: PathBuf,
+    /// Its data directory.
+    pub dir: PathBuf,
     /// What is to be kept free, in bytes; a share of the file system if not set.
     pub reserve_bytes: Option<u64>,
     /// What to report while a drill simulates a full disk.
@@ -193,7 +194,7 @@ impl Space {
     /// A disk that never ends: for simulations, whose disks have no size.
     pub fn endless(master: MasterId) -> Self {
         let (free_bytes, reserve_bytes) = (u64::MAX, 0);
-        let room = DiskSpace { master, name: String::new(), folder: String::new(), free_bytes, reserve_bytes };
+        let room = DiskSpace { master, name: String::new(), dir: String::new(), free_bytes, reserve_bytes };
         Self { room: watch::Sender::new(room).subscribe(), refusals: Arc::default() }
     }
 
@@ -250,7 +251,7 @@ async fn follow(watched: Watched, sender: watch::Sender<DiskSpace>, stop: Cancel
         let room = match tokio::task::spawn_blocking(move || look(&looked)).await {
             Ok(Ok(room)) => room,
             Ok(Err(error)) => {
-                tracing::warn!(folder = %watched.folder.display(), %error, "the disk does not say how much room it has");
+                tracing::warn!(dir = %watched.dir.display(), %error, "the disk does not say how much room it has");
                 continue;
             }
             Err(_) => return,
@@ -274,30 +275,30 @@ fn tell_change(before: Option<Level>, room: &DiskSpace) {
 
 /// The room on the disk now.
 pub fn look(watched: &Watched) -> std::io::Result<DiskSpace> {
-    let volume = rustix::fs::statvfs(&watched.folder)?;
+    let volume = rustix::fs::statvfs(&watched.dir)?;
     let (free_bytes, all) = (volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize);
     let share = (all / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
-    let (name, folder) = (watched.name.clone(), watched.folder.display().to_string());
+    let (name, dir) = (watched.name.clone(), watched.dir.display().to_string());
     let reserve_bytes = watched.reserve_bytes.unwrap_or(share);
     let free_bytes = watched.quota.as_ref().map_or(free_bytes, |quota| quota.free(free_bytes, reserve_bytes));
-    Ok(DiskSpace { master: watched.master, name, folder, free_bytes, reserve_bytes })
+    Ok(DiskSpace { master: watched.master, name, dir, free_bytes, reserve_bytes })
 }
 
 /// A disk that takes nothing.
 #[derive(Debug, thiserror::Error)]
-#[error("the disk of {} cannot be written: {source}; {}", folder.display(), remedy(folder, source))]
+#[error("the disk of {} cannot be written: {source}; {}", dir.display(), remedy(dir, source))]
 pub struct DiskFault {
-    folder: PathBuf,
+    dir: PathBuf,
     source: std::io::Error,
 }
 
-fn remedy(folder: &Path, error: &std::io::Error) -> String {
+fn remedy(dir: &Path, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
             "make room there, then start this master".into()
         }
-        std::io::ErrorKind::ReadOnlyFilesystem => read_only_remedy(folder),
-        std::io::ErrorKind::PermissionDenied => "give the folder to the user that runs this master".into(),
+        std::io::ErrorKind::ReadOnlyFilesystem => read_only_remedy(dir),
+        std::io::ErrorKind::PermissionDenied => "give the directory to the user that runs this master".into(),
         _ => "mend or replace the disk; a master whose disk was lost comes back with `saltern-master rejoin --force`"
             .into(),
     }
@@ -321,9 +322,9 @@ fn read_only_remedy(directory: &Path) -> String {
     )
 }
 
-/// Writes and syncs a small file and removes it: whether the folder takes anything at all.
-pub fn require_writable(folder: &Path) -> Result<(), DiskFault> {
-    let path = folder.join(PROBE_FILE);
+/// Writes and syncs a small file and removes it: whether the directory takes anything at all.
+pub fn require_writable(dir: &Path) -> Result<(), DiskFault> {
+    let path = dir.join(PROBE_FILE);
     let probe = || {
         let file = std::fs::File::create(&path)?;
         std::io::Write::write_all(&mut &file, &[0; PROBE_BYTES])?;
@@ -333,11 +334,11 @@ pub fn require_writable(folder: &Path) -> Result<(), DiskFault> {
     probe().map_err(|source| {
         // Half of it may be there.
         let _ = std::fs::remove_file(&path);
-        DiskFault { folder: folder.into(), source }
+        DiskFault { dir: dir.into(), source }
     })
 }
 
-/// The name ends as every temporary file of a data folder does, so that a leftover counts as nothing.
+/// The name ends as every temporary file of a data directory does, so that a leftover counts as nothing.
 const PROBE_FILE: &str = "probe.tmp~";
 
 /// More than a file system keeps inside of its own records, and what opening the stores writes at the least.
@@ -362,8 +363,8 @@ mod tests {
     use super::*;
 
     fn room(master: u64, free_bytes: u64) -> DiskSpace {
-        let (name, folder) = (format!("m{master}"), "/data".to_owned());
-        DiskSpace { master: MasterId(master), name, folder, free_bytes, reserve_bytes: 800 }
+        let (name, dir) = (format!("m{master}"), "/data".to_owned());
+        DiskSpace { master: MasterId(master), name, dir, free_bytes, reserve_bytes: 800 }
     }
 
     #[test]
@@ -416,12 +417,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_folder_is_looked_at_and_a_refusal_names_everything() {
-        let home = tempfile::tempdir().expect("a folder");
+    async fn the_directory_is_looked_at_and_a_refusal_names_everything() {
+        let home = tempfile::tempdir().expect("a directory");
         let watched = |reserve_bytes| Watched {
             master: MasterId(2),
             name: "m2".into(),
-            folder: home.path().into(),
+            dir: home.path().into(),
             reserve_bytes: Some(reserve_bytes),
             quota: None,
         };
@@ -436,8 +437,8 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_takes_nothing_is_named() {
-        let home = tempfile::tempdir().expect("a folder");
+    fn a_directory_that_takes_nothing_is_named() {
+        let home = tempfile::tempdir().expect("a directory");
         require_writable(home.path()).expect("writable");
         assert_eq!(std::fs::read_dir(home.path()).expect("listed").count(), 0, "nothing stays behind");
         let absent = home.path().join("absent");

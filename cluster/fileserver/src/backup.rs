@@ -117,14 +117,14 @@ impl Write for Rows<'_> {
     }
 }
 
-/// Revisions on their way out of an archive into a data folder. All calls block.
+/// Revisions on their way out of an archive into a data directory. All calls block.
 pub struct Import {
     data_dir: PathBuf,
     packs: BTreeMap<TreeKind, SpooledTempFile>,
 }
 
 impl Import {
-    /// Begins in a data folder without repositories.
+    /// Begins in a data directory without repositories.
     pub fn begin(data_dir: &Path) -> Self {
         Self { data_dir: data_dir.into(), packs: BTreeMap::new() }
     }

@@ -31,18 +31,18 @@ pub struct Repositories {
 }
 
 impl Repositories {
-    /// Where git's repositories lie in the data folder.
-    pub const FOLDER: &'static str = "repositories";
+    /// Where git's repositories lie in the data directory.
+    pub const DIR: &'static str = "repositories";
 
-    /// Those of a data folder. Nothing is created before the first write.
+    /// Those of a data directory. Nothing is created before the first write.
     pub fn on_disk(data_dir: &Path) -> Self {
         let open = |tree| Arc::new(GitRepository::open(Self::path(data_dir, tree)));
         Self { files: open(TreeKind::Files), pillar: open(TreeKind::Pillar) }
     }
 
-    /// The folder of one of them.
+    /// The directory of one of them.
     pub fn path(data_dir: &Path, tree: TreeKind) -> PathBuf {
-        data_dir.join(Self::FOLDER).join(format!("{tree}.git"))
+        data_dir.join(Self::DIR).join(format!("{tree}.git"))
     }
 
     /// One of them.
@@ -151,7 +151,7 @@ impl Local {
         }
     }
 
-    /// What is held, read from the disk: the folder may have vanished under a running master.
+    /// What is held, read from the disk: the directory may have vanished under a running master.
     pub(crate) async fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
         let _turn = self.looking.lock().await;
         let held = self.with(|repository| repository.held()).await;

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 /// Revisions of both trees.
 pub type RevisionSet = BTreeSet<(TreeKind, ObjectId)>;
 
-/// What a data folder holds, verified. A corrupt repository counts as empty.
+/// What a data directory holds, verified. A corrupt repository counts as empty.
 pub fn whole(data_dir: &Path) -> Result<RevisionSet, RepositoryError> {
     let (repositories, mut whole) = (Repositories::on_disk(data_dir), RevisionSet::new());
     for tree in TreeKind::ALL {
@@ -50,7 +50,7 @@ impl Wanted {
         Self { usable: usable.collect(), environments: tables.environments() }
     }
 
-    /// Brings what `data_dir` lacks from `copies` of other masters' folders of repositories, and says what is still missing.
+    /// Brings what `data_dir` lacks from `copies` of other masters' directories of repositories, and says what is still missing.
     pub fn gather(self, data_dir: &Path, copies: &[PathBuf]) -> Result<Losses, RepositoryError> {
         let mut lost = self.usable.clone();
         for tree in TreeKind::ALL {

@@ -1,6 +1,6 @@
 //! Copies the audit log to a file or to syslog, one JSON object an entry, where a master that is broken into cannot take it back.
 //!
-//! **Invariants.** Entries leave in order and at least once: the number of the last one that left is written to the data folder after
+//! **Invariants.** Entries leave in order and at least once: the number of the last one that left is written to the data directory after
 //! it. A destination that is away holds up no write; it gets what it missed, as far as `audit_keep_seconds` reaches.
 
 use saltern_config::AuditDestination;
@@ -33,7 +33,7 @@ pub async fn run(destination: AuditDestination, truth: Truth, disk: Arc<dyn Disk
     });
     let target = destination.clone();
     let kept = disk.read(&cursor, 32).ok().flatten().and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
-    // In memory too: a data folder without room must not make the same entries leave again and again.
+    // In memory too: a data directory without room must not make the same entries leave again and again.
     let sent = Arc::new(AtomicU64::new(kept.unwrap_or(0)));
     let step = move || copy(&target, truth.tables(), &sent, disk.as_ref(), &cursor);
     let mut is_away = false;

@@ -1,4 +1,4 @@
-//! Backups that a master makes by itself, into a folder of its own, of which the newest few stay.
+//! Backups that a master makes by itself, into a directory of its own, of which the newest few stay.
 //!
 //! ```text
 //!   <backup_dir>/saltern-<cluster>-<revision, 20 digits>.archive      whole ones, by age
@@ -105,7 +105,7 @@ impl BackupSchedule {
 
     async fn make_all(&self, files: Files, credentials: Arc<Credentials>) {
         // One that an earlier process wrote counts: a master that restarts often does not write more often.
-        let age = newest(&self.plan.folder, credentials.cluster).ok().flatten().map(|found| self.age(found.modified));
+        let age = newest(&self.plan.dir, credentials.cluster).ok().flatten().map(|found| self.age(found.modified));
         tokio::time::sleep(self.plan.every.saturating_sub(age.unwrap_or(Duration::MAX))).await;
         loop {
             let pause = match self.make(&files, &credentials).await {
@@ -124,8 +124,8 @@ impl BackupSchedule {
                     }
                 }
                 Err(error) => {
-                    let error = error.explain(&self.plan.folder);
-                    tracing::error!(%error, folder = %self.plan.folder.display(), "a backup was not made; trying again");
+                    let error = error.explain(&self.plan.dir);
+                    tracing::error!(%error, dir = %self.plan.dir.display(), "a backup was not made; trying again");
                     let mut came_to = self.came_to.lock();
                     came_to.failure = Some(error);
                     came_to.failed += 1;
@@ -145,15 +145,15 @@ impl BackupSchedule {
 
     /// What the backups came to, for operators.
     pub fn status(&self, cluster: ClusterId) -> BackupStatus {
-        let (found, kept) = match kept(&self.plan.folder, cluster) {
-            Ok(names) => (newest(&self.plan.folder, cluster).ok().flatten(), names.len() as u64),
+        let (found, kept) = match kept(&self.plan.dir, cluster) {
+            Ok(names) => (newest(&self.plan.dir, cluster).ok().flatten(), names.len() as u64),
             Err(_) => (None, 0),
         };
         let came_to = self.came_to.lock();
         let age = came_to.finished.map(|at| self.clock.monotonic().saturating_sub(at));
         let age = age.or_else(|| found.as_ref().map(|found| self.age(found.modified)));
         BackupStatus {
-            folder: self.plan.folder.display().to_string(),
+            dir: self.plan.dir.display().to_string(),
             newest: found.as_ref().map(|found| found.name.clone()),
             revision: came_to.newest.map(|written| written.revision),
             time: came_to.newest.map(|written| written.time),
@@ -183,8 +183,8 @@ fn make_one(plan: &BackupPlan, files: &Files, credentials: &Credentials) -> Resu
         let path = path.to_path_buf();
         move |source| BackupError::File { path, source }
     };
-    std::fs::create_dir_all(&plan.folder).map_err(at(&plan.folder))?;
-    let part = plan.folder.join(format!(".saltern-{}.part", credentials.name));
+    std::fs::create_dir_all(&plan.dir).map_err(at(&plan.dir))?;
+    let part = plan.dir.join(format!(".saltern-{}.part", credentials.name));
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     let mut file = options.open(&part).map_err(at(&part))?;
@@ -203,12 +203,12 @@ fn make_one(plan: &BackupPlan, files: &Files, credentials: &Credentials) -> Resu
     }
     let written = written.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
     file.sync_all().map_err(at(&part))?;
-    let path = plan.folder.join(name(credentials.cluster, written.revision, written.environments_lacking));
+    let path = plan.dir.join(name(credentials.cluster, written.revision, written.environments_lacking));
     std::fs::rename(&part, &path).map_err(at(&path))?;
-    File::open(&plan.folder).and_then(|folder| folder.sync_all()).map_err(at(&plan.folder))?;
-    let names = kept(&plan.folder, credentials.cluster).map_err(at(&plan.folder))?;
+    File::open(&plan.dir).and_then(|dir| dir.sync_all()).map_err(at(&plan.dir))?;
+    let names = kept(&plan.dir, credentials.cluster).map_err(at(&plan.dir))?;
     for name in outdated(&names, plan.keep) {
-        let old = plan.folder.join(name);
+        let old = plan.dir.join(name);
         std::fs::remove_file(&old).map_err(at(&old))?;
     }
     Ok(written)
@@ -234,11 +234,11 @@ fn parse(name: &str) -> Option<(&str, u64)> {
     Some((stem, lacking.parse().ok()?))
 }
 
-/// Names of the backups of `cluster` in `folder`, oldest first.
-fn kept(folder: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
+/// Names of the backups of `cluster` in `dir`, oldest first.
+fn kept(dir: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
     let prefix = format!("saltern-{cluster}-");
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let digits = parse(&name).and_then(|(stem, _)| stem.strip_prefix(&prefix));
         if digits.is_some_and(|digits| digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit())) {
@@ -249,7 +249,7 @@ fn kept(folder: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// A backup in the folder.
+/// A backup in the directory.
 struct Found {
     name: String,
     bytes: u64,
@@ -257,9 +257,9 @@ struct Found {
     modified: i64,
 }
 
-fn newest(folder: &Path, cluster: ClusterId) -> std::io::Result<Option<Found>> {
-    let Some(name) = kept(folder, cluster)?.pop() else { return Ok(None) };
-    let metadata = std::fs::metadata(folder.join(&name))?;
+fn newest(dir: &Path, cluster: ClusterId) -> std::io::Result<Option<Found>> {
+    let Some(name) = kept(dir, cluster)?.pop() else { return Ok(None) };
+    let metadata = std::fs::metadata(dir.join(&name))?;
     Ok(Some(Found { name, bytes: metadata.len(), modified: metadata.mtime() }))
 }
 
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn only_whole_backups_of_this_cluster_count_and_age_by_their_revision() {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let (ours, other) = (ClusterId::from_bytes([1; 16]), ClusterId::from_bytes([2; 16]));
         assert!(newest(home.path(), ours).expect("read").is_none());
         let name = |cluster, revision| name(cluster, revision, 0);

@@ -8,7 +8,7 @@ use saltern_wire::io::TransportError;
 /// Why a master does not start. One line each.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// An address cannot be used.

@@ -173,7 +173,7 @@ impl Node {
         let files = Files::start(&truth, &repositories, &config.data_dir, &tasks, &stop);
         let pillar = Pillars::new(config.pillar.clone(), files.clone(), Arc::clone(&credentials.ring), io.clone());
         service.complete(truth.clone(), files.clone(), pillar.clone(), presence.clone(), Arc::clone(&credentials));
-        let keeping = MasterListFile { disk: Arc::clone(&io.disk), folder: config.data_dir.clone() };
+        let keeping = MasterListFile { disk: Arc::clone(&io.disk), dir: config.data_dir.clone() };
         let following =
             follow_master_list(truth.clone(), Arc::clone(&service), Arc::clone(&credentials), keeping, stop.clone());
         tasks.spawn(following);
@@ -314,7 +314,7 @@ impl Node {
         drain::leave(&self.truth, &self.sessions).await;
     }
 
-    /// The data folder.
+    /// The data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
@@ -345,7 +345,7 @@ impl Node {
 pub fn removed_words(credentials: &Credentials, generation: u64, version: u64) -> String {
     format!(
         "this master, {} ({}), was removed from its cluster: the master list (generation {generation}, version \
-         {version}) does not name it. It is no longer trusted. To bring this machine back, empty its data folder and \
+         {version}) does not name it. It is no longer trusted. To bring this machine back, empty its data directory and \
          join again with a token: saltern-master join",
         credentials.name, credentials.master
     )
@@ -402,11 +402,11 @@ fn space(
     stop: &CancellationToken,
 ) -> Result<Space, StartError> {
     let Some(DiskWatch { reserve_bytes }) = config.disk_watch else { return Ok(Space::endless(credentials.master)) };
-    let (name, folder) = (credentials.name.clone(), config.data_dir.clone());
+    let (name, dir) = (credentials.name.clone(), config.data_dir.clone());
     let quota = config.drill.as_ref().map(Drill::quota);
-    let watched = Watched { master: credentials.master, name, folder: folder.clone(), reserve_bytes, quota };
+    let watched = Watched { master: credentials.master, name, dir: dir.clone(), reserve_bytes, quota };
     let watching = Space::watch(watched, stop.clone());
-    let (space, following) = watching.map_err(|source| StoreError::Folder { path: folder, source })?;
+    let (space, following) = watching.map_err(|source| StoreError::Directory { path: dir, source })?;
     tasks.spawn(following);
     Ok(space)
 }
@@ -462,13 +462,13 @@ async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), Star
 /// Where the newest master list is kept outside of the truth: a master whose tables cannot be read finds its peers by it.
 struct MasterListFile {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl MasterListFile {
     async fn keep(&self, truth: &Truth, master_list: Signed<MasterList>) {
-        let (disk, folder) = (Arc::clone(&self.disk), self.folder.clone());
-        let keep = move || Credentials::keep_master_list(&*disk, &folder, &master_list);
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        let keep = move || Credentials::keep_master_list(&*disk, &dir, &master_list);
         let kept = truth.group().machine().disk_work().run(keep).await.and_then(|kept| kept);
         if let Err(error) = kept {
             tracing::warn!(%error, "the newest master list is not kept beside the credentials");

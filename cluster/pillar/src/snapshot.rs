@@ -84,7 +84,7 @@ impl Tree for Snapshot {
         let Some(view) = self.views.get(environment) else { return Ok(Vec::new()) };
         let entries = self.checked(view.list(""))?.into_iter();
         let mut paths: Vec<String> =
-            entries.map(|(path, entry)| if entry.kind == EntryKind::Folder { path + "/" } else { path }).collect();
+            entries.map(|(path, entry)| if entry.kind == EntryKind::Directory { path + "/" } else { path }).collect();
         paths.sort_unstable();
         Ok(paths)
     }

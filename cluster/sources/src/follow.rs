@@ -1,4 +1,4 @@
-//! The tasks that follow configured folders and remotes, and report what keeps them from it.
+//! The tasks that follow configured directories and remotes, and report what keeps them from it.
 
 use crate::check::FINDINGS_MAX;
 use crate::publish::{Sources, invalid};
@@ -6,7 +6,7 @@ use crate::remote::Remotes;
 use crate::roots::{Watched, removal};
 use crate::unwatched::UnwatchedRoots;
 use saltern_consensus::pki::Credentials;
-use saltern_repository::folder::Folder;
+use saltern_repository::dir::Directory;
 use saltern_wire::MasterId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Source, SourceKind};
@@ -49,7 +49,7 @@ impl Followers {
         let resolve = |path: &PathBuf| path.canonicalize().ok().or_else(|| path.is_absolute().then(|| path.clone()));
         let private: Vec<PathBuf> = private.iter().filter_map(resolve).collect();
         let (config, master) = (&sources.config, credentials.name.clone());
-        let folder = |tree, path: &PathBuf| Folder {
+        let dir = |tree, path: &PathBuf| Directory {
             path: path.clone(),
             ignored: config.file_ignore_glob.clone(),
             links: config.links(tree),
@@ -58,8 +58,8 @@ impl Followers {
         let (mut watched, mut remotes) = (Vec::new(), Vec::new());
         for tree in TreeKind::ALL {
             for (environment, paths) in config.roots(tree) {
-                let folders = paths.iter().map(|path| folder(tree, path)).collect();
-                watched.push(Mutex::new(Watched::new(tree, environment.clone(), master.clone(), folders)));
+                let dirs = paths.iter().map(|path| dir(tree, path)).collect();
+                watched.push(Mutex::new(Watched::new(tree, environment.clone(), master.clone(), dirs)));
             }
             if !config.remotes(tree).is_empty() {
                 remotes.push(Mutex::new(Remotes::new(&sources, tree, credentials)));
@@ -82,11 +82,11 @@ impl Followers {
         !self.remotes.is_empty()
     }
 
-    /// Reads this master's folders and asks the remotes now. Gives what went wrong.
+    /// Reads this master's directories and asks the remotes now. Gives what went wrong.
     pub async fn update(&self) -> Vec<String> {
         let mut failures = self.update_remotes().await;
         for watched in &self.watched {
-            failures.extend(self.update_folders(&mut *watched.lock().await).await);
+            failures.extend(self.update_dirs(&mut *watched.lock().await).await);
         }
 
         let mut problems: Vec<String> = failures.into_iter().map(|failure| failure.message).collect();
@@ -105,7 +105,7 @@ impl Followers {
         loop {
             let mut watched = self.watched[index].lock().await;
             if self.sources.truth().quorum().fresh {
-                self.update_folders(&mut watched).await;
+                self.update_dirs(&mut watched).await;
             }
             let pause = watched.pause();
             drop(watched);
@@ -141,7 +141,7 @@ impl Followers {
         failed
     }
 
-    async fn update_folders(&self, watched: &mut Watched) -> Vec<ApiError> {
+    async fn update_dirs(&self, watched: &mut Watched) -> Vec<ApiError> {
         let failure = watched.update(&self.sources).await.err();
         self.report(watched.tree, &watched.key(), Vec::from_iter(failure))
     }
@@ -178,7 +178,7 @@ impl Followers {
                     source.master.as_ref() == Some(&self.master) && !config.roots(tree).contains_key(&record.name)
                 }
                 SourceKind::Remote => config.remotes(tree).is_empty(),
-                SourceKind::Push | SourceKind::Folder => false,
+                SourceKind::Push | SourceKind::Directory => false,
             };
             for Source { kind, name, .. } in record.current.sources.iter().filter(has_no_key) {
                 let removal = removal(tree, &record.name, *kind);

@@ -1,4 +1,4 @@
-//! `file_roots` and `pillar_roots`: the folders of one environment, watched by the one master that the truth names.
+//! `file_roots` and `pillar_roots`: the directories of one environment, watched by the one master that the truth names.
 //!
 //! They are polled, because inotify sees neither behind links nor on network file systems. A change is published once two scans in
 //! a row agree, so that a checkout that is under way is not taken for a tree.
@@ -6,7 +6,7 @@
 use crate::publish::{Change, Sources, blocking, invalid};
 use crate::spool::Room;
 use saltern_consensus::truth::Truth;
-use saltern_repository::folder::{Folder, Hashed, Scan};
+use saltern_repository::dir::{Directory, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
 use saltern_wire::MasterId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
@@ -27,15 +27,15 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// A pause is at least so many times as long as a scan: a large tree costs 5 % of a core.
 const PAUSE_PER_SCAN: u32 = 20;
 
-/// After this time, folders that were refused are tried again though they have not changed.
+/// After this time, directories that were refused are tried again though they have not changed.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 pub(crate) struct Watched {
     pub(crate) tree: TreeKind,
     environment: Environment,
     master: String,
-    folders: Vec<Folder>,
-    /// Of each folder, as it was last read.
+    dirs: Vec<Directory>,
+    /// Of each directory, as it was last read.
     hashed: Vec<Option<Arc<Hashed>>>,
     last: Option<Attempt>,
     scan_took: Duration,
@@ -48,9 +48,9 @@ struct Attempt {
 }
 
 impl Watched {
-    pub(crate) fn new(tree: TreeKind, environment: Environment, master: String, folders: Vec<Folder>) -> Self {
-        let hashed = vec![None; folders.len()];
-        Self { tree, environment, master, folders, hashed, last: None, scan_took: Duration::ZERO }
+    pub(crate) fn new(tree: TreeKind, environment: Environment, master: String, dirs: Vec<Directory>) -> Self {
+        let hashed = vec![None; dirs.len()];
+        Self { tree, environment, master, dirs, hashed, last: None, scan_took: Duration::ZERO }
     }
 
     /// Its key in the configuration.
@@ -62,7 +62,7 @@ impl Watched {
         PAUSE_MIN.max(self.scan_took * PAUSE_PER_SCAN)
     }
 
-    /// Publishes the folders unless the truth has them as they are.
+    /// Publishes the directories unless the truth has them as they are.
     pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), ApiError> {
         let seen = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
         self.require_own(sources, &seen)?;
@@ -101,17 +101,17 @@ impl Watched {
     fn require_mounted(&self, scans: &[Scan], seen: &[Source]) -> Result<(), ApiError> {
         let nothing = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
         let had_files = |name: &String| seen.iter().any(|source| source.name == *name && source.layer != nothing);
-        let empty = self.folders.iter().zip(scans).filter(|(_, scan)| scan.is_empty());
+        let empty = self.dirs.iter().zip(scans).filter(|(_, scan)| scan.is_empty());
         empty
-            .map(|(folder, _)| folder.path.display().to_string())
+            .map(|(dir, _)| dir.path.display().to_string())
             .find(had_files)
             .map_or(Ok(()), |name| Err(emptied(&name)))
     }
 
     async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, ApiError> {
-        let (clock, folders) = (sources.truth().clock(), self.folders.clone());
+        let (clock, dirs) = (sources.truth().clock(), self.dirs.clone());
         let began = clock.monotonic();
-        let scans = blocking(move || folders.iter().map(Folder::scan).collect()).await;
+        let scans = blocking(move || dirs.iter().map(Directory::scan).collect()).await;
         // One slow scan, as from a cold cache, does not lengthen the pause much.
         self.scan_took = clock.monotonic().saturating_sub(began).min(self.pause() * 2 / PAUSE_PER_SCAN);
         scans
@@ -133,7 +133,7 @@ impl Watched {
         let (tree, kind) = (self.tree, SourceKind::Roots);
         self.require_mounted(scans, &seen)?;
         if scans.iter().all(Scan::is_empty) {
-            return if seen.is_empty() { Ok(seen) } else { Err(emptied("every folder")) };
+            return if seen.is_empty() { Ok(seen) } else { Err(emptied("every directory")) };
         }
         let _writing = sources.files.writing(tree).await;
         let mut layers = Vec::new();
@@ -159,21 +159,21 @@ impl Watched {
 
     async fn store(&mut self, sources: &Sources, index: usize, scan: Scan) -> Result<Source, ApiError> {
         let (tree, kind) = (self.tree, SourceKind::Roots);
-        let mut folder = self.folders[index].clone();
+        let mut dir = self.dirs[index].clone();
         if tree == TreeKind::Files {
             // Every minion reads this tree. Resolved each time, because a root may be a link that is switched.
-            folder
+            dir
                 .private
                 .extend(sources.config.pillar_roots.values().flatten().filter_map(|path| path.canonicalize().ok()));
         }
-        let (reader, before) = (folder.clone(), self.hashed[index].clone());
+        let (reader, before) = (dir.clone(), self.hashed[index].clone());
         let hashed = Arc::new(blocking(move || reader.hash(&scan, before.as_deref())).await?);
         self.hashed[index] = Some(Arc::clone(&hashed));
         let ids = hashed.ids();
         let missing = sources.with(tree, move |repository| repository.missing(&ids)).await?;
         Room::of(sources, tree, None).await?.require(hashed.bytes_of(&missing))?;
-        let (name, rank) = (folder.path.display().to_string(), sources.config.rank(tree, kind, index));
-        let layer = sources.with(tree, move |repository| folder.store(&hashed, &missing, &**repository)).await?;
+        let (name, rank) = (dir.path.display().to_string(), sources.config.rank(tree, kind, index));
+        let layer = sources.with(tree, move |repository| dir.store(&hashed, &missing, &**repository)).await?;
         Ok(Source { kind, name, rank, layer, commit: None, master: Some(self.master.clone()) })
     }
 }

@@ -1,4 +1,4 @@
-//! `saltern files push`: the client hashes its folder, asks what this master lacks, and sends that.
+//! `saltern files push`: the client hashes its directory, asks what this master lacks, and sends that.
 
 use crate::publish::{Change, Pusher, Sources, failure, git, invalid};
 use crate::spool::Room;
@@ -10,10 +10,10 @@ use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
 use saltern_wire::limits::TREE_FILES_MAX;
 use tokio::io::AsyncRead;
 
-/// Every file and folder, the top one, and the list of modes.
+/// Every file and directory, the top one, and the list of modes.
 const OBJECTS_MAX: usize = 2 * TREE_FILES_MAX + 2;
 
-/// What comes with the objects of a folder.
+/// What comes with the objects of a directory.
 #[derive(Debug, Clone)]
 pub struct Upload {
     /// Files or pillar.
@@ -34,13 +34,13 @@ pub struct Upload {
 pub async fn needs(sources: &Sources, pusher: &Pusher, offer: PushOffer) -> Result<PushNeeds, ApiError> {
     let PushOffer { tree, environment, ids } = offer;
     permit(sources, pusher, tree, &environment).await?;
-    let replaces = sources.of_kind(tree, &environment, SourceKind::Folder).first().map(|source| source.layer);
+    let replaces = sources.of_kind(tree, &environment, SourceKind::Directory).first().map(|source| source.layer);
     let turn = sources.turn_to_push(pusher).await?;
     let missing = sources.with(tree, move |repository| repository.missing(&ids).inspect(|_| drop(turn))).await?;
     Ok(PushNeeds { missing, replaces })
 }
 
-/// Stores the objects in `body`, and makes the folder current. Repeating it is harmless.
+/// Stores the objects in `body`, and makes the directory current. Repeating it is harmless.
 pub async fn receive(
     sources: &Sources,
     pusher: &Pusher,
@@ -65,7 +65,7 @@ pub async fn receive(
             None => layer::from_root(&**repository, root),
         }
     });
-    let (layer, kind) = (stored.await?, SourceKind::Folder);
+    let (layer, kind) = (stored.await?, SourceKind::Directory);
     let rank = sources.config.rank(tree, kind, 0);
     let source = |layer| Source { kind, name: "saltern files push".into(), rank, layer, commit: None, master: None };
     let change = Change {
@@ -82,7 +82,7 @@ pub async fn receive(
     sources.publish(change).await
 }
 
-/// Checks the right, and says whether the push counts as forced: the first folder above other sources hides what they bring.
+/// Checks the right, and says whether the push counts as forced: the first directory above other sources hides what they bring.
 async fn permit(
     sources: &Sources,
     pusher: &Pusher,
@@ -92,7 +92,7 @@ async fn permit(
     sources.permit(pusher, tree, environment, false).await?;
     sources.confirm().await?;
     let current = sources.current(tree, environment);
-    let forced = current.is_some_and(|current| current.sources.iter().all(|source| source.kind != SourceKind::Folder));
+    let forced = current.is_some_and(|current| current.sources.iter().all(|source| source.kind != SourceKind::Directory));
     sources.permit(pusher, tree, environment, forced).await?;
     Ok(forced)
 }

@@ -1,4 +1,4 @@
-//! `saltern-master check`: verifies a data folder offline, and changes nothing in it.
+//! `saltern-master check`: verifies a data directory offline, and changes nothing in it.
 //!
 //! What the stores hold is the store's to verify ([`saltern_store::check`](fn@saltern_store::check)); this adds what stands
 //! beside them: the quarantine, the credentials, the master list.
@@ -23,23 +23,23 @@ pub enum Format {
     Json,
 }
 
-/// Looks at everything in `folder`.
-pub fn look(folder: &Path) -> Result<CheckReport, StoreError> {
-    let mut report = check::<StoredEntry>(&RocksEngine, folder)?;
+/// Looks at everything in `dir`.
+pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
+    let mut report = check::<StoredEntry>(&RocksEngine, dir)?;
     let item = |what: &str, verdict, detail: String| CheckItem { name: what.into(), verdict, detail };
-    let quarantine = match Quarantine::read(&SystemDisk, folder) {
+    let quarantine = match Quarantine::read(&SystemDisk, dir) {
         Ok(None) => item("the quarantine", Verdict::Absent, "it was never quarantined, or has rejoined".into()),
         Ok(Some(held)) => item("the quarantine", Verdict::Corrupt, format!("since {}: {}", held.since, held.cause)),
         Err(error) => item("the quarantine", Verdict::Unreadable, error.to_string()),
     };
     report.items.push(quarantine);
-    match Credentials::load(&SystemDisk, folder) {
+    match Credentials::load(&SystemDisk, dir) {
         Ok(credentials) => {
             let detail =
                 format!("master {} {:?} of cluster {}", credentials.master, credentials.name, credentials.cluster);
             report.items.push(item("the credentials", Verdict::Sound, detail));
             // Loading passes a damaged copy over: it is one that the tables hold as well.
-            let kept = match credentials.kept_master_list(&SystemDisk, folder) {
+            let kept = match credentials.kept_master_list(&SystemDisk, dir) {
                 Ok(_) => item("the kept master list", Verdict::Sound, newest(&credentials)),
                 Err(cause) => item("the kept master list", Verdict::Unfinished, format!("{cause}; it is written anew")),
             };
@@ -70,13 +70,13 @@ pub fn exit_code(report: &CheckReport) -> u8 {
 }
 
 /// The report as text. `remedy` is the command that brings the master back.
-pub fn render(report: &CheckReport, folder: &Path, format: Format, remedy: &str) -> String {
+pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) -> String {
     match format {
         Format::Json => {
             let row =
                 |item: &CheckItem| json!({ "name": item.name, "state": item.verdict.word(), "detail": item.detail });
             let items: Vec<_> = report.items.iter().map(row).collect();
-            let document = json!({ "folder": folder, "sound": report.is_sound(), "items": items });
+            let document = json!({ "dir": dir, "sound": report.is_sound(), "items": items });
             format!("{document:#}\n")
         }
         Format::Table => {
@@ -92,12 +92,12 @@ pub fn render(report: &CheckReport, folder: &Path, format: Format, remedy: &str)
                 writeln!(
                     text,
                     "\n{} was written by a newer version: install that one and check again",
-                    folder.display()
+                    dir.display()
                 )
             } else if report.is_sound() {
-                writeln!(text, "\n{} is sound: a master may start on it", folder.display())
+                writeln!(text, "\n{} is sound: a master may start on it", dir.display())
             } else {
-                writeln!(text, "\n{} is NOT sound: bring this master back with: {remedy}", folder.display())
+                writeln!(text, "\n{} is NOT sound: bring this master back with: {remedy}", dir.display())
             };
             text
         }
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_report_says_what_is_wrong_and_what_to_do() {
-        let folder = Path::new("/data");
+        let dir = Path::new("/data");
         for (verdict, code, says) in [
             (Verdict::Sound, 0, "/data is sound"),
             (Verdict::Unfinished, 0, "/data is sound"),
@@ -124,10 +124,10 @@ mod tests {
             (Verdict::Unreadable, 65, "NOT sound"),
         ] {
             let report = report(verdict);
-            let text = render(&report, folder, Format::Table, "saltern-master rejoin");
+            let text = render(&report, dir, Format::Table, "saltern-master rejoin");
             assert!(exit_code(&report) == code && text.contains(says), "{text}");
             let json: serde_json::Value =
-                serde_json::from_str(&render(&report, folder, Format::Json, "")).expect("a document");
+                serde_json::from_str(&render(&report, dir, Format::Json, "")).expect("a document");
             assert_eq!((&json["sound"], &json["items"][0]["state"]), (&json!(code == 0), &json!(verdict.word())));
         }
     }

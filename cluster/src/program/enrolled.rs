@@ -14,25 +14,25 @@ use std::path::PathBuf;
 const REPLACE: &str = "the other masters are too few to enrol it anew, so to change that, join a new master with the new \
                        values while this one runs, and then remove this one (saltern cluster remove)";
 
-/// Why a configuration does not fit its data folder.
+/// Why a configuration does not fit its data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum Mismatch {
-    /// The folder is another master's.
+    /// The directory is another master's.
     #[error(
-        "{folder} belongs to the master {owner}, and this one is configured as {configured}: correct `data_dir`, or set `id: \
-         {owner}` if this is that master. To rename a master, remove it (saltern cluster remove) and join with an empty folder"
+        "{dir} belongs to the master {owner}, and this one is configured as {configured}: correct `data_dir`, or set `id: \
+         {owner}` if this is that master. To rename a master, remove it (saltern cluster remove) and join with an empty directory"
     )]
-    Owner { folder: PathBuf, owner: String, configured: String },
+    Owner { dir: PathBuf, owner: String, configured: String },
     /// The master list holds other values.
     #[error("the cluster knows this master with {changes}: configure what the cluster knows; {remedy}")]
     Settings { changes: String, remedy: String },
 }
 
-/// Refuses the data folder of another master. Credentials that cannot be read are left to the command, which says more of them.
-pub fn require_own_folder(config: &Config) -> Result<(), Mismatch> {
+/// Refuses the data directory of another master. Credentials that cannot be read are left to the command, which says more of them.
+pub fn require_own_dir(config: &Config) -> Result<(), Mismatch> {
     match Credentials::load(&SystemDisk, &config.data_dir) {
         Ok(held) if held.name != config.id => {
-            Err(Mismatch::Owner { folder: config.data_dir.clone(), owner: held.name, configured: config.id.clone() })
+            Err(Mismatch::Owner { dir: config.data_dir.clone(), owner: held.name, configured: config.id.clone() })
         }
         Ok(_) | Err(_) => Ok(()),
     }

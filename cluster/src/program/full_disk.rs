@@ -29,7 +29,7 @@ pub async fn wait_for_room(config: &Config, credentials: &Credentials) {
     let watched = Watched {
         master: credentials.master,
         name: credentials.name.clone(),
-        folder: config.data_dir.clone(),
+        dir: config.data_dir.clone(),
         reserve_bytes: config.disk_reserve_mib.map(|mib| mib.saturating_mul(1024 * 1024)),
         quota: None,
     };

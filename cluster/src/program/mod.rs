@@ -115,7 +115,7 @@ enum MasterCommand {
         /// When, in milliseconds
         after_ms: u64,
     },
-    /// Verify the data folder of a master that is not running; changes nothing. Exit 0: sound, 65: not, 75: in use
+    /// Verify the data directory of a master that is not running; changes nothing. Exit 0: sound, 65: not, 75: in use
     Check {
         /// How the report is written
         #[arg(long, short = 'o', value_enum, default_value = "table")]
@@ -125,7 +125,7 @@ enum MasterCommand {
 
 impl MasterCommand {
     /// Opening log or tables counts as writing.
-    fn writes_data_folder(&self) -> bool {
+    fn writes_data_dir(&self) -> bool {
         !matches!(self, Self::RootKey(_) | Self::Drain { .. } | Self::Undrain | Self::Thaw { .. })
     }
 }
@@ -137,8 +137,8 @@ enum MasterCliError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Claim(#[from] ClaimError),
-    #[error("cannot go on as the owner of {folder}: {source}; run this command as that user")]
-    Owner { folder: String, source: std::io::Error },
+    #[error("cannot go on as the owner of {dir}: {source}; run this command as that user")]
+    Owner { dir: String, source: std::io::Error },
     #[error("standard input did not bring the {0}: leave --inputs-on-stdin out")]
     NoInput(&'static str),
     #[error(transparent)]
@@ -167,12 +167,12 @@ enum MasterCliError {
     Listen(#[from] saltern_api::http::ListenError),
     #[error("TLS cannot be set up: {0}")]
     Pki(#[from] pki::PkiError),
-    #[error("the data folder cannot be checked: {0}")]
+    #[error("the data directory cannot be checked: {0}")]
     Unchecked(StoreError),
     #[error(transparent)]
     Disk(#[from] DiskFault),
-    #[error("this master stopped because a write to {folder} failed: {cause}. Nothing that it acknowledged is lost")]
-    Write { folder: String, cause: String },
+    #[error("this master stopped because a write to {dir} failed: {cause}. Nothing that it acknowledged is lost")]
+    Write { dir: String, cause: String },
     #[error(transparent)]
     Needs(#[from] saltern_pubsub::zmq::Shortage),
     #[error("{path}: {source}")]
@@ -249,13 +249,13 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
     }
     let uname = rustix::system::uname();
     let config = Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
-    let not_run = |source| MasterCliError::Owner { folder: config.data_dir.display().to_string(), source };
+    let not_run = |source| MasterCliError::Owner { dir: config.data_dir.display().to_string(), source };
     if arguments.inputs_on_stdin {
         let inputs = Inputs::receive(std::io::stdin()).map_err(not_run)?;
         return work(arguments, config, inputs, beside).await;
     }
     let inputs = open_inputs(&arguments.command, &config)?;
-    let owner = Owner::of(&config.data_dir).filter(|_| arguments.command.writes_data_folder());
+    let owner = Owner::of(&config.data_dir).filter(|_| arguments.command.writes_data_dir());
     let as_owner = owner.map(|owner| owner.command(&inputs));
     let MasterCommand::Init(new) = &arguments.command else {
         return match as_owner {
@@ -274,7 +274,7 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
     done
 }
 
-/// Opens what a command needs from outside the data folder, with the rights of its caller.
+/// Opens what a command needs from outside the data directory, with the rights of its caller.
 fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, MasterCliError> {
     let root_key = match command {
         MasterCommand::Restore(arguments) => return arguments.open(),
@@ -325,12 +325,12 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
         MasterCommand::Run => {
             saltern_members::drill::down::serve_out().await;
             let _claim = Claim::take(&config.data_dir)?;
-            enrolled::require_own_folder(&config)?;
+            enrolled::require_own_dir(&config)?;
             run::run(config, &arguments.flags.with_command("rejoin"), beside).await.map(|()| 0)
         }
         MasterCommand::Rejoin { force } => {
             let _claim = Claim::take(&config.data_dir)?;
-            enrolled::require_own_folder(&config)?;
+            enrolled::require_own_dir(&config)?;
             let (disk, entropy, clock) = (SystemDisk, SystemEntropy, SystemClock::new());
             println!("{}", bootstrap::rejoin(&config, force, &disk, &entropy, &clock).await?);
             Ok(0)
@@ -341,7 +341,7 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
         }
         MasterCommand::Recover(command) => {
             let _claim = Claim::take(&config.data_dir)?;
-            enrolled::require_own_folder(&config)?;
+            enrolled::require_own_dir(&config)?;
             recover::run(config, command, inputs).await
         }
         MasterCommand::RootKey(command) => {
@@ -356,8 +356,8 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
         MasterCommand::Undrain => drain::undrain(&config).await.map(|()| 0),
         MasterCommand::Check { output } => {
             let _claim = Claim::take(&config.data_dir)?;
-            let folder = config.data_dir.clone();
-            let looked = tokio::task::spawn_blocking(move || check::look(&folder)).await;
+            let dir = config.data_dir.clone();
+            let looked = tokio::task::spawn_blocking(move || check::look(&dir)).await;
             let report = looked.map_err(|error| MasterCliError::Core(format!("the check ended early: {error}")))?;
             let report = report.map_err(MasterCliError::Unchecked)?;
             print!("{}", check::render(&report, &config.data_dir, output, &arguments.flags.with_command("rejoin")));

@@ -1,10 +1,10 @@
-//! Root does not work in a data folder of another user: the command is run anew as that user.
+//! Root does not work in a data directory of another user: the command is run anew as that user.
 //!
-//! Packages give the folder to the user that masters run as, while people found, join, restore and mend masters as root. That user
-//! can put a link anywhere in the folder, and the storage engine follows links.
+//! Packages give the directory to the user that masters run as, while people found, join, restore and mend masters as root. That user
+//! can put a link anywhere in the directory, and the storage engine follows links.
 //!
 //! ```text
-//!   root: opens the root key and the archive ─▶ a socket, as standard input ─▶ the same command line, as the folder's owner
+//!   root: opens the root key and the archive ─▶ a socket, as standard input ─▶ the same command line, as the directory's owner
 //! ```
 //!
 //! **It refuses** to pass on the passphrase, root's groups, or variables that a master does not read.
@@ -31,14 +31,14 @@ use zeroize::Zeroizing;
 const VARIABLES: [&str; 8] =
     ["SALTERN_MASTER_", "SALTERN_LOG", "RUST_", "LD_LIBRARY_PATH", "TZ", "NO_COLOR", "NOTIFY_SOCKET", "WATCHDOG_"];
 
-/// The user, other than root, that decides what is in a data folder.
+/// The user, other than root, that decides what is in a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner {
     user: u32,
     group: u32,
 }
 
-/// What a command needs from outside the data folder, and perhaps only root may open.
+/// What a command needs from outside the data directory, and perhaps only root may open.
 #[derive(Debug, Default)]
 pub struct Inputs {
     /// Of `init`, `restore` and `recover apply`.
@@ -48,17 +48,17 @@ pub struct Inputs {
 }
 
 impl Owner {
-    /// Whom this process has to become to work in `folder`, if it is root: the owner of a link on the way there, or else of the
-    /// folder, or else of the one in which it will be made.
-    pub fn of(folder: &Path) -> Option<Self> {
+    /// Whom this process has to become to work in `dir`, if it is root: the owner of a link on the way there, or else of the
+    /// directory, or else of the one in which it will be made.
+    pub fn of(dir: &Path) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             return None;
         }
         // Without a slash at its end, behind which a link would be followed.
-        let folder = std::path::absolute(folder.components().as_path()).ok()?;
-        let mut entries = folder.ancestors().filter_map(|path| path.symlink_metadata().ok());
+        let dir = std::path::absolute(dir.components().as_path()).ok()?;
+        let mut entries = dir.ancestors().filter_map(|path| path.symlink_metadata().ok());
         let link = entries.find(|entry| entry.is_symlink() && entry.uid() != 0);
-        let deciding = link.or_else(|| folder.ancestors().find_map(|path| path.metadata().ok()))?;
+        let deciding = link.or_else(|| dir.ancestors().find_map(|path| path.metadata().ok()))?;
         (deciding.uid() != 0).then(|| Self { user: deciding.uid(), group: deciding.gid() })
     }
 

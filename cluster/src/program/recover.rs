@@ -33,7 +33,7 @@ pub enum RecoverCommand {
         /// The cluster, as `recover plan` names it
         #[arg(long, value_name = "CLUSTER-ID")]
         confirm: ClusterId,
-        /// A copy of the folder `repositories` of another survivor, for revisions of files that this master lacks
+        /// A copy of the directory `repositories` of another survivor, for revisions of files that this master lacks
         #[arg(long, value_name = "COPY", value_parser = copy_of_repositories)]
         repositories: Vec<PathBuf>,
         #[command(flatten)]
@@ -45,7 +45,7 @@ pub enum RecoverCommand {
 fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
     let has_any = TreeKind::ALL.iter().any(|tree| path.join(format!("{tree}.git")).is_dir());
-    has_any.then_some(path).ok_or("name the folder that holds files.git or pillar.git")
+    has_any.then_some(path).ok_or("name the directory that holds files.git or pillar.git")
 }
 
 /// Carries out a step.

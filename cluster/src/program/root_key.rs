@@ -65,7 +65,7 @@ pub enum RootKeyCommand {
 }
 
 impl NewRootKey {
-    /// Draws the root key of a new cluster and writes it there, before anything of the data folder is written.
+    /// Draws the root key of a new cluster and writes it there, before anything of the data directory is written.
     pub fn create(&self, config: &Config) -> Result<RootKey, MasterCliError> {
         self.require_elsewhere(&config.data_dir)?;
         let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::New)?;
@@ -93,17 +93,17 @@ impl NewRootKey {
         )
     }
 
-    /// The safe is not the folder whose loss it is there for.
+    /// The safe is not the directory whose loss it is there for.
     fn require_elsewhere(&self, data_dir: &Path) -> Result<(), MasterCliError> {
-        let folder = |path: &Path| {
+        let dir = |path: &Path| {
             let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
             path.canonicalize().unwrap_or(path)
         };
         let parent = self.root_key.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        if folder(parent).starts_with(folder(data_dir)) {
+        if dir(parent).starts_with(dir(data_dir)) {
             let file = self.root_key.display();
             let cause =
-                format!("{file} is in the data folder of this master: a copy of that disk would control the cluster");
+                format!("{file} is in the data directory of this master: a copy of that disk would control the cluster");
             return Err(MasterCliError::RootKey(cause));
         }
         Ok(())

@@ -151,7 +151,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         Some(NodeError::Disk(cause)) => {
             // What the store says of the write is exact, what the disk says now is easier to act on.
             require_writable(&config.data_dir)?;
-            Err(MasterCliError::Write { folder: config.data_dir.display().to_string(), cause })
+            Err(MasterCliError::Write { dir: config.data_dir.display().to_string(), cause })
         }
         Some(NodeError::Removed(cause)) => Err(MasterCliError::Removed(cause)),
         Some(NodeError::Corrupt(cause)) => Err(quarantine(&config, &credentials, &cause, remedy).await),
@@ -163,12 +163,12 @@ async fn stop(node: Node) {
     node.stop().await;
 }
 
-/// Starts to follow the configured folders and remotes.
+/// Starts to follow the configured directories and remotes.
 fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
     let sources = Sources::new(node.files.clone(), node.pillar.clone(), config.sources.clone(), &config.data_dir);
     let mut private = vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
     private.push(config.pillar.gpg_keydir.clone());
-    private.extend(config.backup.iter().map(|plan| plan.folder.clone()));
+    private.extend(config.backup.iter().map(|plan| plan.dir.clone()));
     Followers::start(sources, &node.credentials, &private, node.tasks(), node.stopping())
 }
 

@@ -256,7 +256,7 @@ pub enum Op {
         #[serde(rename = "r")]
         job: Option<JobSeen>,
     },
-    /// A folder was pushed whose files all hold one number.
+    /// A directory was pushed whose files all hold one number.
     Push {
         /// The number.
         #[serde(rename = "k")]

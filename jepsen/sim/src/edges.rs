@@ -235,20 +235,20 @@ impl Disk for SimDisk {
 
     fn remove(&self, path: &Path) -> Result<()> {
         self.require_writable(path)?;
-        // Its folder is synced, and with it every name there.
+        // Its directory is synced, and with it every name there.
         self.unsynced.lock()
             .retain(|change| change.path.parent() != path.parent() || planted::is(Planted::JournalNotFsynced));
         self.files.lock().remove(path);
         Ok(())
     }
 
-    fn list(&self, folder: &Path) -> Result<Vec<String>> {
+    fn list(&self, dir: &Path) -> Result<Vec<String>> {
         let files = self.files.lock();
-        let inside = files.keys().filter(|path| path.parent() == Some(folder));
+        let inside = files.keys().filter(|path| path.parent() == Some(dir));
         Ok(inside.filter_map(|path| path.file_name()?.to_str().map(str::to_owned)).collect())
     }
 
-    fn make_folder(&self, _folder: &Path) -> Result<()> {
+    fn make_dir(&self, _dir: &Path) -> Result<()> {
         Ok(())
     }
 }

@@ -46,7 +46,7 @@ pub async fn append(files: &Files, number: u64) -> Result<Revision, ApiError> {
         ApiError::new(code, error.to_string())
     })?;
     let sources = vec![Source {
-        kind: SourceKind::Folder,
+        kind: SourceKind::Directory,
         name: "list".into(),
         rank: 0,
         layer: commit,

@@ -1,7 +1,7 @@
 //! The real state engine inside the simulation. It blocks, so it gets a thread; but only one of the two threads runs at a time.
 //!
 //! **Invariant.** The simulation waits while the engine works, and the engine waits while its request travels. Its clock stands
-//! still, and its folder is new for each run, so a seed still decides everything.
+//! still, and its directory is new for each run, so a seed still decides everything.
 
 use saltern_minion::executor::Work;
 use saltern_minion::modules::{self, Context, FunctionError, Outcomes};

@@ -61,7 +61,7 @@ fn note_panic(info: &PanicHookInfo<'_>, usual: &dyn Fn(&PanicHookInfo<'_>)) {
     });
 }
 
-/// What panicked and where, without the folder in which this machine keeps other people's source.
+/// What panicked and where, without the directory in which this machine keeps other people's source.
 fn in_words(info: &PanicHookInfo<'_>) -> String {
     let payload = info.payload();
     let said = payload.downcast_ref::<&str>().copied().or(payload.downcast_ref::<String>().map(String::as_str));

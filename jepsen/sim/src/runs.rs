@@ -52,7 +52,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<Revision, ApiError> {
     let commit = files.with(tree, move |repository| write(&**repository, tree, &number.to_string())).await;
     let commit = commit.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
     let sources =
-        vec![Source { kind: SourceKind::Folder, name: SLS.into(), rank: 0, layer: commit, commit: None, master: None }];
+        vec![Source { kind: SourceKind::Directory, name: SLS.into(), rank: 0, layer: commit, commit: None, master: None }];
     let advance = Advance { tree, environment, previous, commit, sources, subject: number.to_string(), forced: false };
     files.advance(None, advance, None).await
 }

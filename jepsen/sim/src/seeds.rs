@@ -61,8 +61,8 @@ mod tests {
 
     #[test]
     fn a_run_that_broke_something_is_kept_once_and_read_again() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("seeds.txt");
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("seeds.txt");
         std::fs::write(&path, "# head\nclassic 3 # old").expect("written");
         let found = Options { faults: 4, ..Options::new(Nemesis::Wide, 77) };
         let broken = outcome(found, &["m1 is\nbroken # twice", "more"]);
@@ -74,6 +74,6 @@ mod tests {
         let text = std::fs::read_to_string(&path).expect("read");
         assert_eq!(text, "# head\nclassic 3 # old\nwide 77 4  # m1 is broken   twice\n");
         assert_eq!(read(&text), [Options::new(Nemesis::Classic, 3), found]);
-        assert!(keep(&folder.path().join("absent"), &broken).is_err());
+        assert!(keep(&dir.path().join("absent"), &broken).is_err());
     }
 }

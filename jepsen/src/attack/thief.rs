@@ -48,7 +48,7 @@ struct Loot {
 }
 
 impl Thief {
-    /// Comes up at `address` with the data folder `stolen`, and has every minion that obeys it run `command`.
+    /// Comes up at `address` with the data directory `stolen`, and has every minion that obeys it run `command`.
     pub async fn come_up(stolen: &Path, address: Address, command: String) -> anyhow::Result<Self> {
         let credentials = Credentials::load(&SystemDisk, stolen)?;
         let master_list = credentials.master_list.verify(&credentials.ca)?.into_inner();

@@ -101,9 +101,9 @@ mod tests {
         ]
     }
 
-    /// Judges these lines in a folder of its own, and gives what was written about them and whether it was a success.
-    fn judged(folder: &Path, lines: &[u8]) -> anyhow::Result<(String, bool)> {
-        let path = |name: &str| folder.join(name);
+    /// Judges these lines in a directory of its own, and gives what was written about them and whether it was a success.
+    fn judged(dir: &Path, lines: &[u8]) -> anyhow::Result<(String, bool)> {
+        let path = |name: &str| dir.join(name);
         std::fs::write(path("h.jsonl"), lines)?;
         std::fs::write(path("said"), "some words\n{\"mix\": \"kills\", \"verdict\": \"pass\", \"seed\": 3}\n")?;
         let of_lines = Judge {
@@ -116,30 +116,30 @@ mod tests {
         let code = of_lines.run()?;
         let of_edn = Judge { history: path("h.edn"), run: None, report: None, edn: None, summary: None };
         anyhow::ensure!(of_edn.run()? == code, "the same history in Jepsen's form is judged otherwise");
-        anyhow::ensure!(Tables { folder: folder.into() }.run()? == ExitCode::FAILURE, "one run is no campaign");
+        anyhow::ensure!(Tables { dir: dir.into() }.run()? == ExitCode::FAILURE, "one run is no campaign");
         anyhow::ensure!(std::fs::read_to_string(path("h.html"))?.contains("real: kills"), "the page has its title");
         Ok((std::fs::read_to_string(path("h.json"))?, code == ExitCode::SUCCESS))
     }
 
     #[test]
     fn a_history_is_judged_shown_and_added_up() -> anyhow::Result<()> {
-        let folder = tempfile::tempdir()?;
-        let (summary, passed) = judged(folder.path(), &saltern_history::to_bytes(&history()))?;
+        let dir = tempfile::tempdir()?;
+        let (summary, passed) = judged(dir.path(), &saltern_history::to_bytes(&history()))?;
         assert!(
             passed && summary.contains("\"mix\":\"kills\"") && summary.contains("\"verdict\":\"pass\""),
             "{summary}"
         );
         let mut old = history();
         old[3].op = Op::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };
-        let (summary, passed) = judged(folder.path(), &saltern_history::to_bytes(&old))?;
+        let (summary, passed) = judged(dir.path(), &saltern_history::to_bytes(&old))?;
         assert!(!passed && summary.contains("\"verdict\":\"fail\""), "{summary}");
         Ok(())
     }
 
     #[test]
     fn what_is_no_history_is_refused_by_its_name() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let refused = judged(folder.path(), b"{\"f\": \"nonsense\"}").expect_err("no history");
+        let dir = tempfile::tempdir().expect("a directory");
+        let refused = judged(dir.path(), b"{\"f\": \"nonsense\"}").expect_err("no history");
         assert!(format!("{refused:#}").contains("h.jsonl"), "{refused:#}");
     }
 }

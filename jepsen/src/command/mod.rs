@@ -30,7 +30,7 @@ enum Command {
     Attack(attack::AttackList),
     /// Judges a history that was written earlier, and shows it as a page or in Jepsen's form
     Judge(judge::Judge),
-    /// The tables of RESULTS.md, from the folder of a campaign
+    /// The tables of RESULTS.md, from the directory of a campaign
     Results(results::Tables),
 }
 

@@ -113,8 +113,8 @@ impl Real {
 
 /// This runs inside the namespaces, so hosts can be made: only disks are left to try.
 fn probe() -> anyhow::Result<ExitCode> {
-    let folder = tempfile::tempdir()?;
-    match Disks::make(folder.path(), [Member::Master(0)]) {
+    let dir = tempfile::tempdir()?;
+    match Disks::make(dir.path(), [Member::Master(0)]) {
         Ok(_) => Ok(ExitCode::SUCCESS),
         Err(error) => Ok(skipped(&Absent(error.to_string()))),
     }

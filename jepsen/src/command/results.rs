@@ -9,16 +9,16 @@ use std::process::ExitCode;
 
 #[derive(Args)]
 pub(crate) struct Tables {
-    /// The folder of a campaign: one `.json` a run on real processes, `.log` files of the simulation (`sim*`, `planted*`)
-    pub(crate) folder: PathBuf,
+    /// The directory of a campaign: one `.json` a run on real processes, `.log` files of the simulation (`sim*`, `planted*`)
+    pub(crate) dir: PathBuf,
 }
 
 impl Tables {
     pub(crate) fn run(&self) -> anyhow::Result<ExitCode> {
-        let name = || self.folder.display().to_string();
+        let name = || self.dir.display().to_string();
         let mut results = Results::default();
         let mut paths: Vec<PathBuf> = Vec::new();
-        for entry in std::fs::read_dir(&self.folder).with_context(name)? {
+        for entry in std::fs::read_dir(&self.dir).with_context(name)? {
             paths.push(entry.with_context(name)?.path());
         }
         paths.sort();

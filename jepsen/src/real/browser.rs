@@ -61,8 +61,8 @@ impl Drop for Browser {
 
 /// The browser of this machine, if there is one.
 pub fn program() -> Option<std::path::PathBuf> {
-    let folders = std::env::var_os("PATH")?;
-    let all = std::env::split_paths(&folders).flat_map(|folder| PROGRAMS.map(|name| folder.join(name)));
+    let dirs = std::env::var_os("PATH")?;
+    let all = std::env::split_paths(&dirs).flat_map(|dir| PROGRAMS.map(|name| dir.join(name)));
     all.into_iter().find(|path| path.is_file())
 }
 

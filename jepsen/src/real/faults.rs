@@ -1,7 +1,7 @@
 //! The fault points of a running process: armed, cleared and counted through its control socket.
 //!
 //! ```text
-//!   World ── SALTERN_FAULT_SOCKET=folder/faults.sock ─▶ process      Control::of(folder).arm("log.sync.after=abort@3")
+//!   World ── SALTERN_FAULT_SOCKET=directory/faults.sock ─▶ process      Control::of(directory).arm("log.sync.after=abort@3")
 //!         ── environment.insert(FAULTS, "…") ─────────▶ its next start, for what happens before a test can connect
 //! ```
 //!
@@ -9,7 +9,7 @@
 //! process did not acknowledge.
 
 use anyhow::{Context, ensure};
-use saltern_lab::fleet::{Environment, FOLDER_PLACEHOLDER};
+use saltern_lab::fleet::{Environment, DIR_PLACEHOLDER};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -27,7 +27,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What every process of a [`World`](super::World) gets.
 pub fn environment() -> Environment {
-    Environment::from([(FAULT_SOCKET.into(), format!("{FOLDER_PLACEHOLDER}/faults.sock"))])
+    Environment::from([(FAULT_SOCKET.into(), format!("{DIR_PLACEHOLDER}/faults.sock"))])
 }
 
 /// The control socket of one member.
@@ -37,9 +37,9 @@ pub struct Control {
 }
 
 impl Control {
-    /// The control socket of the member in `folder`.
-    pub fn of(folder: &Path) -> Self {
-        Self { socket: folder.join("faults.sock") }
+    /// The control socket of the member in `dir`.
+    pub fn of(dir: &Path) -> Self {
+        Self { socket: dir.join("faults.sock") }
     }
 
     /// Arms a fault, e.g. `log.sync.after=abort@3`. A supervisor's fault is armed at its minion: `job.run.before=abort@3`

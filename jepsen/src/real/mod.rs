@@ -1,4 +1,4 @@
-//! Whole clusters of real processes, as tests want them: brought up in a folder of their own, with helpers for tests.
+//! Whole clusters of real processes, as tests want them: brought up in a directory of their own, with helpers for tests.
 //!
 //! The processes are `ops/lab`'s [`Fleet`](saltern_lab::fleet::Fleet); this module adds what a test asks of them. Every wait is for a
 //! condition and has a deadline; every process dies with its [`World`]. Every process listens for faults
@@ -39,12 +39,12 @@ pub const SETTLE: Duration = Duration::from_secs(60);
 /// Lines for the masters of a test that an election would spoil: a busy machine causes none with this timing.
 pub const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
 
-/// A cluster and the folder it lives in.
+/// A cluster and the directory it lives in.
 pub struct World {
-    /// The cluster. Declared first, so that its processes end before the folder goes.
+    /// The cluster. Declared first, so that its processes end before the directory goes.
     pub cluster: Cluster,
-    /// Its folder.
-    pub folder: tempfile::TempDir,
+    /// Its directory.
+    pub dir: tempfile::TempDir,
 }
 
 /// What a test wants.
@@ -79,18 +79,18 @@ impl World {
 
     /// Brings up what is wished for.
     pub async fn of(wish: Wish) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-        let plan = plan(&wish, folder.path());
+        let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+        let plan = plan(&wish, dir.path());
         let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
-        Ok(Self { cluster, folder })
+        Ok(Self { cluster, dir })
     }
 
     /// Brings up the masters only; the test starts the minions.
     pub async fn masters_of(wish: Wish) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-        let plan = plan(&wish, folder.path());
+        let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+        let plan = plan(&wish, dir.path());
         let cluster = Cluster::bring_up_masters(plan, &mut |_| {}).await?;
-        Ok(Self { cluster, folder })
+        Ok(Self { cluster, dir })
     }
 
     /// The number of the master that leads, as soon as master `asked` knows one.
@@ -132,12 +132,12 @@ impl World {
 
     /// The faults of a running minion, and of the supervisors that it starts.
     pub fn faults_of_minion(&self, number: usize) -> Control {
-        Control::of(&self.cluster.fleet.minions[number].folder)
+        Control::of(&self.cluster.fleet.minions[number].dir)
     }
 
-    /// A burst whose marks stand in a folder of this world.
+    /// A burst whose marks stand in a directory of this world.
     pub fn burst(&self, name: &str, seconds: f64) -> anyhow::Result<Burst> {
-        Ok(Burst::new(&self.folder.path().join(name), seconds)?)
+        Ok(Burst::new(&self.dir.path().join(name), seconds)?)
     }
 
     /// Waits until the burst is settled at each of these masters, and checks that all of them hold the same.
@@ -170,13 +170,13 @@ impl World {
     }
 }
 
-fn plan(wish: &Wish, folder: &Path) -> Plan {
+fn plan(wish: &Wish, dir: &Path) -> Plan {
     Plan {
         masters: wish.masters,
         minions: wish.minions,
         regions: wish.regions.clone(),
         distances: wish.distances.clone(),
-        folder: folder.to_path_buf(),
+        dir: dir.to_path_buf(),
         master_extra: wish.master_extra.clone(),
         master_data_bytes_max: wish.master_data_bytes_max,
         minion_extra: wish.minion_extra.clone(),

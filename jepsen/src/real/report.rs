@@ -59,7 +59,7 @@ pub struct Report {
     pub took: Duration,
     /// The command that runs the same plan again.
     pub replay: String,
-    /// The folder of the run with logs and data, if it was kept.
+    /// The directory of the run with logs and data, if it was kept.
     pub kept: Option<PathBuf>,
 }
 

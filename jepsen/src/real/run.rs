@@ -94,28 +94,28 @@ pub fn absent(error: &anyhow::Error) -> Option<Absent> {
     }
 }
 
-/// Runs a mix in a folder of its own, which stays when something is wrong. This process must be in the namespaces of a run
+/// Runs a mix in a directory of its own, which stays when something is wrong. This process must be in the namespaces of a run
 /// ([`super::inside`]).
 pub async fn run(mix: &Mix, options: &Options) -> anyhow::Result<Done> {
-    let folder = tempfile::Builder::new().prefix("saltern-real-").tempdir()?;
-    match run_in(mix, options, folder.path()).await {
+    let dir = tempfile::Builder::new().prefix("saltern-real-").tempdir()?;
+    match run_in(mix, options, dir.path()).await {
         Ok(mut done) => {
             if done.report.verdict() != Verdict::Pass {
-                done.report.kept = Some(keep(folder));
+                done.report.kept = Some(keep(dir));
             }
             Ok(done)
         }
         Err(error) if absent(&error).is_some() => Err(error),
         Err(error) => {
             let again = replay(mix, options);
-            Err(error.context(format!("logs and data are kept in {}; again: {again}", keep(folder).display())))
+            Err(error.context(format!("logs and data are kept in {}; again: {again}", keep(dir).display())))
         }
     }
 }
 
 /// Keeps logs, and data that is not on disks of its own: those go with the namespace.
-fn keep(folder: tempfile::TempDir) -> std::path::PathBuf {
-    folder.keep()
+fn keep(dir: tempfile::TempDir) -> std::path::PathBuf {
+    dir.keep()
 }
 
 /// The command that runs the same plan again.
@@ -130,7 +130,7 @@ pub fn replay(mix: &Mix, options: &Options) -> String {
     )
 }
 
-async fn run_in(mix: &Mix, options: &Options, folder: &Path) -> anyhow::Result<Done> {
+async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done> {
     let wanted = Layout {
         masters: options.masters,
         workers: WORKERS,
@@ -143,7 +143,7 @@ async fn run_in(mix: &Mix, options: &Options, folder: &Path) -> anyhow::Result<D
         planted: options.planted.clone(),
         seed: options.seed,
     };
-    let mut testbed = Testbed::lay(wanted, folder).await?;
+    let mut testbed = Testbed::lay(wanted, dir).await?;
     let load = Load::new(&testbed)?;
     for minion in &load.guests[..] {
         // Bringing everything up has accepted all of them.

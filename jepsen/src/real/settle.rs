@@ -162,7 +162,7 @@ where
 /// How often each job was started on each minion: one line of its mark each.
 fn read_marks(site: &Site) -> anyhow::Result<()> {
     let at = site.now();
-    for entry in std::fs::read_dir(site.folder.join("marks"))? {
+    for entry in std::fs::read_dir(site.dir.join("marks"))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let (token, minion) = name.split_once('.').with_context(|| format!("{name} is no mark"))?;
@@ -177,7 +177,7 @@ fn read_marks(site: &Site) -> anyhow::Result<()> {
 /// Records when the minions ran each batched job.
 fn read_batches(site: &Site) -> anyhow::Result<()> {
     let at = site.now();
-    for entry in std::fs::read_dir(site.folder.join(starts::BATCH_LOGS))? {
+    for entry in std::fs::read_dir(site.dir.join(starts::BATCH_LOGS))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let (token, size) = name.split_once('.').with_context(|| format!("{name} is not named TOKEN.SIZE"))?;

@@ -34,7 +34,7 @@ pub struct Site {
     /// The unix sockets of the masters' API.
     sockets: Vec<PathBuf>,
     /// Where jobs leave their marks and minions find their facts.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// What happens.
     pub history: History,
     /// Ends the clients.
@@ -66,10 +66,10 @@ pub enum Written<T> {
 
 impl Site {
     /// A cluster whose masters listen at `sockets`.
-    pub fn new(sockets: Vec<PathBuf>, folder: &Path, seed: u64) -> Self {
+    pub fn new(sockets: Vec<PathBuf>, dir: &Path, seed: u64) -> Self {
         Self {
             sockets,
-            folder: folder.into(),
+            dir: dir.into(),
             history: History::default(),
             stop: CancellationToken::new(),
             clock: SystemClock::new(),

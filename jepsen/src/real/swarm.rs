@@ -5,5 +5,5 @@ use saltern_lab::fleet::swarm::Swarm;
 
 /// Starts `count` minions in one worker process, which counts for all of them, accepts their keys, and waits until all work.
 pub async fn attach(world: &World, count: usize, extra: &str) -> anyhow::Result<Swarm> {
-    Swarm::attach(&world.cluster, world.folder.path().join("swarm"), count, extra).await
+    Swarm::attach(&world.cluster, world.dir.path().join("swarm"), count, extra).await
 }

@@ -22,7 +22,7 @@ use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process::Process;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
-use saltern_lab::fleet::{FOLDER_PLACEHOLDER, Master, Plan};
+use saltern_lab::fleet::{DIR_PLACEHOLDER, Master, Plan};
 use saltern_wire::api::{ClusterStatus, KeyChanges, KeyDecision, KeySelection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -142,7 +142,7 @@ pub struct Testbed {
     /// What was asked for.
     pub wanted: Layout,
     /// Where everything is.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// Disks that lost their power so far.
     pub power_cycles: u32,
     /// When the fault that is being made began to hurt.
@@ -152,15 +152,15 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    /// Brings everything up in `folder`.
-    pub async fn lay(wanted: Layout, folder: &Path) -> anyhow::Result<Self> {
+    /// Brings everything up in `dir`.
+    pub async fn lay(wanted: Layout, dir: &Path) -> anyhow::Result<Self> {
         let minions = wanted.workers + wanted.guests;
         let net =
             Net::lay(wanted.masters, minions, wanted.wires, wanted.seed).map_err(|error| Absent(error.to_string()))?;
         let with_disks = (0..wanted.masters).map(Member::Master).chain([Member::Minion(0)]);
-        let disks = if wanted.disks { Some(Disks::make(folder, with_disks)?) } else { None };
+        let disks = if wanted.disks { Some(Disks::make(dir, with_disks)?) } else { None };
         let found = Binaries::find()?;
-        let starters = folder.join("starters");
+        let starters = dir.join("starters");
         let programs = Binaries {
             cli: found.cli.clone(),
             master: net::starter(&starters, &found.master)?,
@@ -172,9 +172,9 @@ impl Testbed {
             environment.insert(PLANTED.into(), planted.clone());
         }
         if wanted.clocks {
-            environment.extend(super::nemesis::clock::environment(FOLDER_PLACEHOLDER)?);
+            environment.extend(super::nemesis::clock::environment(DIR_PLACEHOLDER)?);
             for number in 1..=wanted.masters {
-                let own = folder.join(format!("master-{number}"));
+                let own = dir.join(format!("master-{number}"));
                 std::fs::create_dir_all(&own)?;
                 super::nemesis::clock::set(&own, super::nemesis::clock::TRUE)?;
             }
@@ -182,7 +182,7 @@ impl Testbed {
         let plan = Plan {
             masters: wanted.masters,
             minions,
-            folder: folder.to_path_buf(),
+            dir: dir.to_path_buf(),
             addresses: net.masters(),
             master_extra: format!(
                 "log_level: info\nconnections_per_address_max: 2000\n{RESERVE}{}",
@@ -197,10 +197,10 @@ impl Testbed {
         for minion in &mut cluster.fleet.minions {
             super::nemesis::clock::forget(&mut minion.environment);
         }
-        std::fs::create_dir_all(folder.join("marks"))?;
-        std::fs::create_dir_all(folder.join(super::workload::starts::BATCH_LOGS))?;
+        std::fs::create_dir_all(dir.join("marks"))?;
+        std::fs::create_dir_all(dir.join(super::workload::starts::BATCH_LOGS))?;
         let sockets = cluster.fleet.masters.iter().map(Master::socket).collect();
-        let site = Site::new(sockets, folder, wanted.seed);
+        let site = Site::new(sockets, dir, wanted.seed);
         let rng = site.rng(1);
         let mut testbed = Self {
             cluster,
@@ -211,7 +211,7 @@ impl Testbed {
             apart: Apart::default(),
             rng,
             wanted,
-            folder: folder.to_path_buf(),
+            dir: dir.to_path_buf(),
             power_cycles: 0,
             harmed: None,
             started: BTreeMap::new(),
@@ -241,7 +241,7 @@ impl Testbed {
             program: fleet.binaries().swarm.clone(),
             count: self.wanted.swarm,
             workers: Some(1),
-            folder: self.folder.join("swarm"),
+            dir: self.dir.join("swarm"),
             masters: fleet.masters.iter().map(|master| format!("{}:{port}", master.address)).collect(),
             ca_fingerprint: self.cluster.ca_fingerprint.clone(),
             extra: String::new(),

@@ -37,7 +37,7 @@ const DOTFOLDERS: [&str; 4] = [".cargo", ".ci", ".config", ".github"];
 /// What `ops/setup` writes for this machine; version control ignores it.
 const WRITTEN_HERE: &str = ".cargo/rocksdb.toml";
 
-/// Every text file of the repository, sorted by path. Build results and tools' own folders are left out, and so is what is
+/// Every text file of the repository, sorted by path. Build results and tools' own directories are left out, and so is what is
 /// not UTF-8: recorded bytes are not prose.
 pub fn repository() -> Vec<File> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
@@ -47,19 +47,19 @@ pub fn repository() -> Vec<File> {
     files
 }
 
-/// The folders at the top, without dotfiles and what version control ignores.
-pub fn top_folders() -> Vec<String> {
+/// The directories at the top, without dotfiles and what version control ignores.
+pub fn top_dirs() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
     let entries =
         std::fs::read_dir(root).expect("the root can be listed").map(|entry| entry.expect("the root can be listed"));
-    let folders =
+    let dirs =
         entries.filter(|entry| entry.path().is_dir()).map(|entry| entry.file_name().to_string_lossy().into_owned());
-    folders.filter(|name| !name.starts_with('.') && name != "target").collect()
+    dirs.filter(|name| !name.starts_with('.') && name != "target").collect()
 }
 
-fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) {
-    for entry in std::fs::read_dir(folder).expect("a folder can be listed") {
-        let entry = entry.expect("a folder can be listed");
+fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
+    for entry in std::fs::read_dir(dir).expect("a directory can be listed") {
+        let entry = entry.expect("a directory can be listed");
         let (path, name) = (entry.path(), entry.file_name());
         let kind = entry.file_type().expect("a file has a type");
         let name = name.to_string_lossy();

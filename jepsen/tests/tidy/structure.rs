@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Words that hide who acts.
 const VAGUE: [&str; 5] = ["whoever", "nobody", "somebody", "everybody", "anybody"];
 
-/// The files of the crate in `folder` without their tests: the path of each module, and its text.
-fn product<'a>(files: &'a [File], folder: &'a str) -> impl Iterator<Item = (Vec<&'a str>, &'a str)> {
+/// The files of the crate in `dir` without their tests: the path of each module, and its text.
+fn product<'a>(files: &'a [File], dir: &'a str) -> impl Iterator<Item = (Vec<&'a str>, &'a str)> {
     files.iter().filter_map(move |file| {
-        let path = file.path.strip_prefix(folder)?.strip_prefix("/src/")?.strip_suffix(".rs")?;
+        let path = file.path.strip_prefix(dir)?.strip_prefix("/src/")?.strip_suffix(".rs")?;
         let module: Vec<&str> = path.split('/').filter(|part| *part != "mod").collect();
         let is_test = module.iter().any(|part| part.ends_with("tests") || *part == "fuzz");
         (!is_test).then_some((module, file.text.split("#[cfg(test)]\nmod tests {").next()?))
@@ -39,9 +39,9 @@ fn named_after(code: &str, root: &str) -> Vec<String> {
 /// Top-level modules of one crate that import each other in a circle.
 fn cycles(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
-    for (name, folder, _) in FLOORS {
+    for (name, dir, _) in FLOORS {
         let mut imports: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-        for (module, text) in product(files, folder) {
+        for (module, text) in product(files, dir) {
             let code = code(text);
             let used = [named_after(&code, "crate::"), named_after(&code, &"super::".repeat(module.len()))].concat();
             imports.entry(module[0]).or_default().extend(used.into_iter().filter(|used| used != module[0]));

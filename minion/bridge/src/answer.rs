@@ -23,7 +23,7 @@ pub enum Said {
         /// Its path in the tree.
         path: String,
     },
-    /// Which files and folders does the tree have?
+    /// Which files and directories does the tree have?
     List {
         /// The environment that is meant.
         environment: String,

@@ -10,7 +10,7 @@
 //!
 //! **Invariants.** No process starts before the first request. A request that hangs, outgrows its memory or ends Python fails
 //! alone: the process group is killed, and the next request starts another. No request is ever repeated. The process and its
-//! folder end with the [`Bridge`], also if the caller is killed.
+//! directory end with the [`Bridge`], also if the caller is killed.
 //!
 //! **Caveats.** It is no sandbox: a module has the rights of the caller. What modules keep in `__context__` is lost with a process.
 //! Keys that are numbers arrive in Python as they are, and come back as text.

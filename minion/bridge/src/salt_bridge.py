@@ -26,7 +26,7 @@ import threading
 import traceback
 from collections import Counter, abc
 
-# The private folder of this process: this file, Salt's cache, and the tree's own modules.
+# The private directory of this process: this file, Salt's cache, and the tree's own modules.
 HOME = os.path.dirname(os.path.abspath(__file__))
 # The result of a state above this is cut: the minion must keep it, send it and store it.
 RESULT_BYTES_MAX = 1 << 20
@@ -328,7 +328,7 @@ class Salt:
         config = self.salt.config
         opts = config.apply_minion_config({
             "extension_modules": HOME + "/own", "enable_fqdns_grains": False, **options,
-            # Whatever the options say: no master, and no folders of a daemon.
+            # Whatever the options say: no master, and no directories of a daemon.
             "root_dir": "/", "cachedir": HOME, "sock_dir": HOME + "/sock", "pki_dir": HOME + "/pki",
             "config_dir": HOME, "conf_file": HOME + "/minion", "utils_dirs": [],
             "file_client": "local", "local": True, "multiprocessing": False, "master_type": "disable",
@@ -555,7 +555,7 @@ def in_tree(text):
 def main():
     sys.dont_write_bytecode = True                      # Python trusts old bytecode if the second and the size of its source agree
     os.environ.pop("PYTHONHASHSEED", None)              # it is not meant for the programs that states start
-    sys.path[:] = [folder for folder in sys.path if os.path.realpath(folder) != os.path.realpath(HOME)]
+    sys.path[:] = [directory for directory in sys.path if os.path.realpath(directory) != os.path.realpath(HOME)]
     wire, log = Wire(), Log()
     salt = Salt(wire)
     threading.Thread(target=wire.end_with_caller).start()

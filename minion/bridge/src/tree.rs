@@ -55,19 +55,19 @@ pub struct OwnPython {
 }
 
 impl OwnPython {
-    /// The folders that the bridge loads.
-    pub const FOLDERS: [&str; 7] = ["_modules", "_states", "_grains", "_utils", "_renderers", "_serializers", "_sdb"];
+    /// The directories that the bridge loads.
+    pub const DIRS: [&str; 7] = ["_modules", "_states", "_grains", "_utils", "_renderers", "_serializers", "_sdb"];
 
-    /// Adds a file of the tree, if it lies in one of those folders.
+    /// Adds a file of the tree, if it lies in one of those directories.
     pub fn add(&mut self, tree: &dyn Tree, environment: &str, path: &str) -> io::Result<()> {
-        let Some((folder, name)) = path.split_once('/') else { return Ok(()) };
-        if !Self::FOLDERS.contains(&folder) || path.ends_with('/') || name.contains("__pycache__") {
+        let Some((dir, name)) = path.split_once('/') else { return Ok(()) };
+        if !Self::DIRS.contains(&dir) || path.ends_with('/') || name.contains("__pycache__") {
             return Ok(());
         }
         let Some(bytes) = tree.read(environment, path)? else { return Ok(()) };
         self.files.push((environment.into(), path.into()));
         let stem = name.strip_suffix("/__init__.py").or(name.strip_suffix(".py")).filter(|stem| !stem.contains('/'));
-        let (table, stem) = match (folder, stem) {
+        let (table, stem) = match (dir, stem) {
             ("_modules", Some(stem)) => (&mut self.functions, stem),
             ("_states", Some(stem)) => (&mut self.states, stem),
             _ => return Ok(()),

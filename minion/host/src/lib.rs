@@ -5,13 +5,13 @@
 //!   Args ──► State ─────► Found ─► StateResult   HostMut   changes
 //! ```
 //!
-//! [`folder`] is the minion's data directory, which the agent and the state runs both use.
+//! [`dir`] is the minion's data directory, which the agent and the state runs both use.
 //!
 //! **Invariant.** A [`Host`] has no method that writes, and a state's look gets nothing else.
 
 pub mod args;
 mod call;
-pub mod folder;
+pub mod dir;
 mod function;
 pub mod host;
 pub mod paths;

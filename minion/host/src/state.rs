@@ -7,7 +7,7 @@
 //! ```
 //!
 //! **Invariants.** A look gets a handle that cannot write, and is not told whether an act will follow: `test=True` and a real run
-//! decide by the same code. What an earlier state may still bring, such as a user or a folder, is missed by the act, not by the look.
+//! decide by the same code. What an earlier state may still bring, such as a user or a directory, is missed by the act, not by the look.
 
 use crate::host::{Host, HostMut};
 use crate::{Args, FunctionError, UsageError};

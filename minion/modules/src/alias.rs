@@ -2,7 +2,7 @@
 //!
 //! **Invariant.** If `newaliases` has not got through after a change, the next run calls it again.
 
-use crate::host::CACHE_FOLDER;
+use crate::host::CACHE_DIR;
 use crate::words::{file_of, line};
 use crate::{Args, FunctionError, Found, Host, HostMut, Looked, StateResult, State, parameters};
 use serde_json::json;
@@ -77,7 +77,7 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
     Found::differs(StateResult::new(foretold, changes.clone()), move |host| {
         let has_database = host.has_tool("newaliases");
         if has_database {
-            host.create_folders(CACHE_FOLDER)?;
+            host.create_dirs(CACHE_DIR)?;
             host.write(outdated_mark(), "", 0o600)?;
         }
         host.write(FILE, file_of(entries.into_iter().map(line)), 0o644)?;
@@ -107,5 +107,5 @@ fn rebuild(host: &HostMut) -> Result<(), FunctionError> {
 
 /// A file that is there while the mail server's database may lag behind [`FILE`].
 fn outdated_mark() -> String {
-    format!("{CACHE_FOLDER}/aliases-outdated")
+    format!("{CACHE_DIR}/aliases-outdated")
 }

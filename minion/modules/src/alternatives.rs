@@ -38,8 +38,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         Ok(current(host, &name(args)?).map_or(json!(false), Into::into).into())
     }),
     Function::reads("alternatives.show_link", |host, args| {
-        let folder = if host.grain("os_family") == Some("Debian") { "/var/lib/dpkg" } else { "/var/lib" };
-        let record = host.read_config(format!("{folder}/alternatives/{}", name(args)?))?;
+        let dir = if host.grain("os_family") == Some("Debian") { "/var/lib/dpkg" } else { "/var/lib" };
+        let record = host.read_config(format!("{dir}/alternatives/{}", name(args)?))?;
         Ok(record.lines().nth(1).map_or(json!(false), Into::into).into())
     }),
 ];

@@ -3,7 +3,7 @@
 //! As in Salt, a file that the tree lacks gives an empty answer. Its retcode is 1, so that a job shows it as failed.
 
 use crate::file::clean::Patterns;
-use crate::host::{CACHE_FOLDER, Permissions, Source, cannot};
+use crate::host::{CACHE_DIR, Permissions, Source, cannot};
 use crate::source::{self, Algorithm, Origin};
 use crate::{Args, ArgumentError, FunctionError, Function, Host, HostMut, Outcomes, Returned};
 use base64::Engine;
@@ -30,13 +30,13 @@ fn get_file(host: &HostMut, args: &Args) -> Outcomes {
     let (url, dest) = (path_argument(host, args, "path")?, destination(host, args)?);
     let Some(origin) = origin(host, args, &url)? else { return nothing("") };
     host.check_parents(&dest)?;
-    let is_folder = dest.ends_with('/') || host.is_folder(&dest);
-    let dest = if is_folder { Path::new(&dest).join(origin.file_name()) } else { dest.into() };
-    if let Some(folder) = dest.parent().filter(|folder| !host.is_folder(folder)) {
+    let is_dir = dest.ends_with('/') || host.is_dir(&dest);
+    let dest = if is_dir { Path::new(&dest).join(origin.file_name()) } else { dest.into() };
+    if let Some(dir) = dest.parent().filter(|dir| !host.is_dir(dir)) {
         if !args.flag("makedirs", false)? {
-            return Err(cannot("write", &dest)("its folder does not exist; pass makedirs=True"));
+            return Err(cannot("write", &dest)("its directory does not exist; pass makedirs=True"));
         }
-        host.create_folders(folder)?;
+        host.create_dirs(dir)?;
     }
     Ok(copy(host, &origin, &dest)?.into())
 }
@@ -55,7 +55,7 @@ fn get_url(host: &HostMut, args: &Args) -> Outcomes {
 fn get_dir(host: &HostMut, args: &Args) -> Outcomes {
     let url = path_argument(host, args, "path")?;
     let (_, path) = in_tree(&url, args)?;
-    copy_folder(host, args, &url, &Path::new(&destination(host, args)?).join(path.rsplit('/').next().unwrap_or(path)))
+    copy_dir(host, args, &url, &Path::new(&destination(host, args)?).join(path.rsplit('/').next().unwrap_or(path)))
 }
 
 fn cache_file(host: &HostMut, args: &Args) -> Outcomes {
@@ -65,14 +65,14 @@ fn cache_file(host: &HostMut, args: &Args) -> Outcomes {
         return Ok(Value::from(path).into());
     }
     let dest = cached(&url, args)?;
-    host.create_cache_folder(dest.parent().unwrap_or(&dest))?;
+    host.create_cache_dir(dest.parent().unwrap_or(&dest))?;
     Ok(copy(host, &origin, &dest)?.into())
 }
 
 fn cache_dir(host: &HostMut, args: &Args) -> Outcomes {
     let url = args.required_text("path")?;
-    host.create_cache_folder(&Path::new(CACHE_FOLDER).join("files"))?;
-    copy_folder(host, &args.clone().or("include_empty", false), &url, &cached(&url, args)?)
+    host.create_cache_dir(&Path::new(CACHE_DIR).join("files"))?;
+    copy_dir(host, &args.clone().or("include_empty", false), &url, &cached(&url, args)?)
 }
 
 fn is_cached(host: &Host, args: &Args) -> Outcomes {
@@ -90,17 +90,17 @@ fn hash_file(host: &Host, args: &Args) -> Outcomes {
 /// Parts gather in the cache. The last one names the hash, and the file takes its place only if it has that hash.
 fn receive(host: &HostMut, args: &Args) -> Outcomes {
     let mut dest = PathBuf::from(destination(host, args)?);
-    if let Some(name) = args.text("name")?.filter(|_| host.is_folder(&dest)) {
+    if let Some(name) = args.text("name")?.filter(|_| host.is_dir(&dest)) {
         dest.push(Path::new(&name).file_name().unwrap_or_default());
     }
     let Some(chunk) = args.text("chunk")? else {
-        host.create_folders(&dest)?;
+        host.create_dirs(&dest)?;
         return Ok(json!({ dest.to_string_lossy(): true }).into());
     };
     let chunk = BASE64_STANDARD.decode(chunk).map_err(|error| ArgumentError(format!("chunk is no base64: {error}")))?;
-    let folder = Path::new(CACHE_FOLDER).join("received");
-    host.create_cache_folder(&folder)?;
-    let partial = folder.join(blake3::hash(dest.as_os_str().as_encoded_bytes()).to_string());
+    let dir = Path::new(CACHE_DIR).join("received");
+    host.create_cache_dir(&dir)?;
+    let partial = dir.join(blake3::hash(dest.as_os_str().as_encoded_bytes()).to_string());
     if !args.flag("append", false)? {
         host.remove(&partial)?;
     }
@@ -113,26 +113,26 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
     if found.ok() != Some(wanted) {
         return Err(cannot("write", &dest)("parts of it are missing; copy it again"));
     }
-    host.create_folders(dest.parent().unwrap_or(&dest))?;
+    host.create_dirs(dest.parent().unwrap_or(&dest))?;
     let permissions = Permissions { mode: args.integer("mode")?, ..Permissions::default() };
     host.replace(&host.follow(&dest)?, &mut content, permissions)?;
     Ok(json!({ dest.to_string_lossy(): true }).into())
 }
 
-fn copy_folder(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
-    let (saltenv, folder) = in_tree(url, args)?;
-    let Some(entries) = host.tree().list(saltenv, folder)? else { return nothing(json!([])) };
+fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
+    let (saltenv, dir) = in_tree(url, args)?;
+    let Some(entries) = host.tree().list(saltenv, dir)? else { return nothing(json!([])) };
     let (included, excluded) = (Patterns::read(args, "include_pat")?, Patterns::read(args, "exclude_pat")?);
     let mut copied = Vec::new();
     for entry in entries {
-        let (path, dest) = (Path::new(folder).join(&entry.path).display().to_string(), dest.join(&entry.path));
-        if entry.is_folder && args.flag("include_empty", true)? {
-            host.create_folders(&dest)?;
+        let (path, dest) = (Path::new(dir).join(&entry.path).display().to_string(), dest.join(&entry.path));
+        if entry.is_dir && args.flag("include_empty", true)? {
+            host.create_dirs(&dest)?;
         }
         let is_chosen =
             (args.filled("include_pat").is_none() || included.matches(&path)?) && !excluded.matches(&path)?;
-        if !entry.is_folder && is_chosen {
-            host.create_folders(dest.parent().unwrap_or(&dest))?;
+        if !entry.is_dir && is_chosen {
+            host.create_dirs(dest.parent().unwrap_or(&dest))?;
             copied.push(copy(host, &Origin::new(format!("salt://{path}?saltenv={saltenv}"), args.clone())?, &dest)?);
         }
     }
@@ -157,7 +157,7 @@ fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, Functio
 
 /// Where a source lies in the cache. A URL goes by its hash: it may hold a password, or `..`.
 fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
-    Ok(Path::new(CACHE_FOLDER).join(match Source::parse(url, args.saltenv())? {
+    Ok(Path::new(CACHE_DIR).join(match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => {
             format!("files/{}/{path}", Environment::new(saltenv).map_err(|error| ArgumentError(error.to_string()))?)
         }
@@ -171,7 +171,7 @@ fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
 fn in_tree<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str), ArgumentError> {
     match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => Ok((saltenv, path)),
-        Source::Local(_) | Source::Remote => Err(ArgumentError("a folder can only come from salt://".into())),
+        Source::Local(_) | Source::Remote => Err(ArgumentError("a directory can only come from salt://".into())),
     }
 }
 

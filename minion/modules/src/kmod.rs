@@ -46,7 +46,7 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
     Found::to_be(&format!("Kernel module {}", changed.join(", ")), verb, changes, move |host| {
         programs.iter().try_for_each(|program| host.execute(program))?;
         if new != old {
-            host.create_folders(file.with_file_name(""))?;
+            host.create_dirs(file.with_file_name(""))?;
             host.write(file, new, 0o644)?;
         }
         Ok(())

@@ -205,21 +205,21 @@ impl KeyFile {
     }
 
     fn write(&self, host: &HostMut, mut content: &[u8]) -> Result<(), FunctionError> {
-        if self.path.starts_with(&self.home) && !host.is_folder(&self.home) {
+        if self.path.starts_with(&self.home) && !host.is_dir(&self.home) {
             return Err(FunctionError::Failed(format!(
-                "The home folder {} is not there: make it first",
+                "The home directory {} is not there: make it first",
                 self.home.display()
             )));
         }
         if host.symlink_metadata(&self.path)?.is_some() {
             return host.replace(&self.path, &mut content, Permissions::default());
         }
-        let folder = self.path.parent().unwrap_or(&self.home);
-        host.create_folders(folder.parent().unwrap_or(folder))?;
-        host.create_folders_with(folder, Permissions::mode(0o700).or(self.owner))?;
+        let dir = self.path.parent().unwrap_or(&self.home);
+        host.create_dirs(dir.parent().unwrap_or(dir))?;
+        host.create_dirs_with(dir, Permissions::mode(0o700).or(self.owner))?;
         host.replace(&self.path, &mut content, Permissions::mode(0o600).or(self.owner))?;
         if host.has_tool("restorecon") {
-            host.run(&host.tool("restorecon").args([folder, &self.path].map(Path::to_string_lossy)))?;
+            host.run(&host.tool("restorecon").args([dir, &self.path].map(Path::to_string_lossy)))?;
         }
         Ok(())
     }

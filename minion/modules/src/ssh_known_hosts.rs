@@ -143,14 +143,14 @@ impl KnownHosts {
     fn write(&self, host: &HostMut, path: &Path, text: String) -> Result<(), FunctionError> {
         if self.user.as_ref().is_some_and(|user| host.uid(user) == Some(0)) {
             // A shell that runs as root would follow any user's link.
-            host.create_folders_with(path.parent().unwrap_or(path), Permissions::mode(0o700))?;
+            host.create_dirs_with(path.parent().unwrap_or(path), Permissions::mode(0o700))?;
             return host.write(path, text, 0o600);
         }
         if self.user.is_some() {
             let replace = Program::new("sh").args(["-c", REPLACE, "sh"]).path_arg("", host.path(path), Access::ByName);
             return host.execute(&replace.runas(self.user.clone()).stdin(text));
         }
-        path.parent().map(|folder| host.create_folders(folder)).transpose()?;
+        path.parent().map(|dir| host.create_dirs(dir)).transpose()?;
         host.write(path, text, if path == self.path { 0o644 } else { 0o600 })
     }
 }

@@ -30,7 +30,7 @@ struct Service {
 impl Service {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let program = match args.filled_line("bin_env")? {
-            Some(folder) if host.is_folder(&folder) => Program::new(format!("{folder}/bin/supervisorctl")),
+            Some(dir) if host.is_dir(&dir) => Program::new(format!("{dir}/bin/supervisorctl")),
             Some(path) => Program::new(path),
             None => host.tool("supervisorctl"),
         };

@@ -13,7 +13,7 @@ use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-const FOLDER: &str = "/proc/sys";
+const DIR: &str = "/proc/sys";
 
 /// How Salt begins a new file.
 const HEAD: &str = "#\n# Kernel sysctl configuration\n#\n";
@@ -54,7 +54,7 @@ impl Setting {
             return Err(ArgumentError(format!("{name} is no name of a kernel setting, as vm.swappiness is")));
         }
         let value = line("value", args.text("value")?.unwrap_or_default().trim())?;
-        Ok(Self { name, path: Path::new(FOLDER).join(path), value })
+        Ok(Self { name, path: Path::new(DIR).join(path), value })
     }
 
     fn is(&self, value: &str) -> bool {
@@ -106,7 +106,7 @@ fn present(host: &Host, args: &Args) -> Looked {
     let done = StateResult::new(format!("Updated sysctl value {name} = {value}"), json!({name: value}));
     let foretold = StateResult::new(format!("Sysctl option {name} set to be changed to {value}"), done.changes.clone());
     Found::differs(foretold, move |host| {
-        config.parent().map(|folder| host.create_folders(folder)).transpose()?;
+        config.parent().map(|dir| host.create_dirs(dir)).transpose()?;
         host.write(config, new, 0o644)?;
         (!is_live).then(|| setting.assign(host)).transpose()?;
         Ok(done)
@@ -120,9 +120,9 @@ fn persist(host: &HostMut, args: &Args) -> Outcomes {
 
 fn show(host: &Host, _: &Args) -> Outcomes {
     let public =
-        host.walk(FOLDER, usize::MAX)?.into_iter().filter(|(_, found)| found.is_file() && found.mode() & 0o004 != 0);
+        host.walk(DIR, usize::MAX)?.into_iter().filter(|(_, found)| found.is_file() && found.mode() & 0o004 != 0);
     let setting = |path: PathBuf| {
-        let name = swap_separators(path.strip_prefix(FOLDER).ok()?.to_str()?);
+        let name = swap_separators(path.strip_prefix(DIR).ok()?.to_str()?);
         Some((name, host.read_text(&path).ok()??.trim_end().to_owned()))
     };
     Ok(public.filter_map(|(path, _)| setting(path)).collect::<Value>().into())

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 const LOCALTIME: &str = "/etc/localtime";
 const ADJTIME: &str = "/etc/adjtime";
 
-/// What the name of a zone may have. Without a dot it cannot lead out of its folder.
+/// What the name of a zone may have. Without a dot it cannot lead out of its directory.
 const ZONE_SIGNS: &str = "/_+-";
 
 pub(crate) const STATES: &[State] = &[State {

@@ -15,7 +15,7 @@ pub trait Tree: Send + Sync {
     /// The content of a file; `None` if the tree has no such file. A file that cannot be read is an error, never `None`.
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>>;
 
-    /// The paths of all files and folders, sorted; those of folders end with `/`.
+    /// The paths of all files and directories, sorted; those of directories end with `/`.
     fn list(&self, environment: &str) -> io::Result<Vec<String>>;
 }
 
@@ -55,7 +55,7 @@ impl dyn Tree {
     }
 }
 
-/// The full name of an include in the file `path`: one dot is its folder, each further one goes up. `None` above the root.
+/// The full name of an include in the file `path`: one dot is its directory, each further one goes up. `None` above the root.
 pub(crate) fn resolve_include(path: &str, name: &str) -> Option<String> {
     let rest = name.trim_start_matches('.');
     let levels = name.len() - rest.len();

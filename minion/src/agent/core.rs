@@ -13,7 +13,7 @@ use crate::attach::{Candidates, Home, NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Pati
 use crate::config::Config;
 use crate::delivery::{Delivery, Source};
 use crate::executor::{Executor, Work, killed};
-use crate::folder::Folder;
+use crate::dir::Directory;
 use crate::freshness::Freshness;
 use crate::journal::{Health, Journal};
 use crate::ledger::Known;
@@ -46,8 +46,8 @@ const ROUTES_FILE: &str = "routes";
 /// How often jobs are looked after whose supervisors an earlier agent started: nothing tells of their end.
 const ADOPTED_POLL: Duration = Duration::from_millis(250);
 
-/// Shortest time between two checks of the data folder while no job comes. The loop is not woken for them.
-const CHECK_FOLDER_EVERY: Duration = Duration::from_secs(5);
+/// Shortest time between two checks of the data directory while no job comes. The loop is not woken for them.
+const CHECK_DIR_EVERY: Duration = Duration::from_secs(5);
 
 /// How often the masters hear how far a run has come. A shorter run tells nothing.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
@@ -86,7 +86,7 @@ pub(super) struct Core {
     pub(super) config: Config,
     pub(super) io: Io,
     pub(super) executor: Arc<dyn Executor>,
-    pub(super) folder: Folder,
+    pub(super) dir: Directory,
     pub(super) identity: Identity,
     pub(super) incarnation: u64,
     /// What this agent says of itself to its masters.
@@ -113,7 +113,7 @@ pub(super) struct Core {
     next_look: Duration,
     /// When the masters are next told how far a run has come.
     next_progress: Option<Duration>,
-    /// When the data folder is checked again.
+    /// When the data directory is checked again.
     next_check: Duration,
     /// How old what is read now may be.
     pub(super) standstill: Standstill,
@@ -130,18 +130,18 @@ pub(super) struct Inlets {
 }
 
 impl Core {
-    /// Opens everything in the data folder, and settles what an earlier life left open.
+    /// Opens everything in the data directory, and settles what an earlier life left open.
     pub(super) fn open(config: Config, io: Io, executor: Arc<dyn Executor>) -> Result<(Self, Inlets), StartError> {
         let pinned = config.ca_fingerprint.ok_or(StartError::NoPin)?;
         if config.masters.is_empty() {
             return Err(StartError::NoMaster);
         }
-        let folder = Folder::open(io.disk.clone(), &config.data_dir)?;
-        let identity = folder.identity(io.entropy.as_ref())?;
-        let (mut born, just_born) = folder.born(io.clock.as_ref(), io.entropy.as_ref())?;
-        let (mut journal, ledger, health) = Journal::open(io.disk.clone(), folder.journal())?;
+        let dir = Directory::open(io.disk.clone(), &config.data_dir)?;
+        let identity = dir.identity(io.entropy.as_ref())?;
+        let (mut born, just_born) = dir.born(io.clock.as_ref(), io.entropy.as_ref())?;
+        let (mut journal, ledger, health) = Journal::open(io.disk.clone(), dir.journal())?;
         let mut trust = Trust::new(pinned);
-        if let Some(kept) = folder.master_list()? {
+        if let Some(kept) = dir.master_list()? {
             // One that was kept under another pin is not ours any more: the configuration decides.
             if let Err(error) = trust.handle_master_list(kept.ca, &kept.master_list) {
                 tracing::warn!(%error, "the master list on disk is not used");
@@ -151,14 +151,14 @@ impl Core {
         rules.salt = config.states.salt.clone();
         if health == Health::Damaged || (health == Health::New && !just_born) {
             tracing::error!("the journal is damaged or gone; jobs opened before the next keepalive are not run");
-            born = folder.be_born(Some(born), io.clock.as_ref(), io.entropy.as_ref())?;
+            born = dir.be_born(Some(born), io.clock.as_ref(), io.entropy.as_ref())?;
             let entries = rules.handle_journal_lost();
             journal.append(&entries, rules.ledger())?;
         }
         let home = Home { region: config.region.clone(), zone: config.zone.clone() };
         let mut candidates = Candidates::new(config.id.clone(), home, &config.masters);
         candidates.handle_master_list(rules.trust.masters());
-        match folder.record(ROUTES_FILE).map(Option::unwrap_or_default) {
+        match dir.record(ROUTES_FILE).map(Option::unwrap_or_default) {
             Ok(routes) => candidates.restore_routes(routes),
             Err(error) => tracing::warn!(%error, "the saved addresses of masters are not used; they are learned again"),
         }
@@ -167,9 +167,9 @@ impl Core {
         let mine_functions = Arc::new(config.mine_functions.clone());
         let now = io.clock.monotonic();
         let mut core = Self {
-            outbox: Outbox::open(io.disk.clone(), folder.outbox())?,
-            mine: MineValues::open(folder.clone(), born.incarnation)?,
-            facts: Facts::open(folder.clone(), config.id.clone(), config.grains.clone(), executor.facts())?,
+            outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
+            mine: MineValues::open(dir.clone(), born.incarnation)?,
+            facts: Facts::open(dir.clone(), config.id.clone(), config.grains.clone(), executor.facts())?,
             loop_handle: LoopHandle { asks, executor: executor.clone(), mine_functions },
             mine_due: (!config.mine_functions.is_empty()).then_some(now),
             incarnation: born.incarnation,
@@ -192,7 +192,7 @@ impl Core {
             config,
             io,
             executor,
-            folder,
+            dir,
             identity,
             rules,
             journal,
@@ -208,7 +208,7 @@ impl Core {
         for jid in self.outbox.jobs().collect::<Vec<_>>() {
             if matches!(self.rules.ledger().get(jid), Some(Known::Settled { .. })) {
                 self.outbox.remove(jid)?;
-                self.folder.forget_job(jid)?;
+                self.dir.forget_job(jid)?;
             } else {
                 self.delivery.add(jid, Source::Disk);
             }
@@ -253,7 +253,7 @@ impl Core {
 
     /// Whether a job may be taken now.
     pub(super) fn room(&mut self) -> Room {
-        if let Some(Trouble { text, refuses_jobs: true }) = self.check_folder() {
+        if let Some(Trouble { text, refuses_jobs: true }) = self.check_dir() {
             return Room { refuse: Some(text) };
         }
         let config = &self.config;
@@ -278,14 +278,14 @@ impl Core {
         Room { refuse }
     }
 
-    /// What is wrong with the data folder. The log and the masters hear of each change.
-    fn check_folder(&mut self) -> Option<Trouble> {
-        let trouble = self.executor.check_folder();
+    /// What is wrong with the data directory. The log and the masters hear of each change.
+    fn check_dir(&mut self) -> Option<Trouble> {
+        let trouble = self.executor.check_dir();
         let text = trouble.as_ref().map(|trouble| trouble.text.clone());
         match &text {
             same if *same == self.report.trouble => {}
             Some(text) => tracing::error!("{}: {text}", self.config.id),
-            None => tracing::info!("the data folder can be written again"),
+            None => tracing::info!("the data directory can be written again"),
         }
         self.report.trouble = text;
         trouble
@@ -425,7 +425,7 @@ impl Core {
     /// Does what is due by the clock.
     pub(super) fn poll(&mut self, now: Duration) {
         if let Some(routes) = self.candidates.take_changed_routes()
-            && let Err(error) = self.folder.keep_record(ROUTES_FILE, &routes)
+            && let Err(error) = self.dir.keep_record(ROUTES_FILE, &routes)
         {
             tracing::warn!(%error, "the addresses of masters could not be saved");
         }
@@ -444,8 +444,8 @@ impl Core {
             self.next_progress = Some(now + PROGRESS_EVERY);
         }
         if now >= self.next_check {
-            self.next_check = now + CHECK_FOLDER_EVERY;
-            self.check_folder();
+            self.next_check = now + CHECK_DIR_EVERY;
+            self.check_dir();
         }
         if self.settling.is_due(now) {
             self.finish_settled(now);

@@ -1,7 +1,7 @@
 //! The agent's grains: their layers, and which of them the truth has.
 
 use super::inside::AgentLoopError;
-use crate::folder::{Folder, FolderError, ReportedFacts};
+use crate::dir::{Directory, DirectoryError, ReportedFacts};
 use crate::grains;
 use crate::mine::facts_len;
 use saltern_wire::id::Ordinal;
@@ -17,7 +17,7 @@ type Waiter = oneshot::Sender<Result<(), AgentLoopError>>;
 pub(super) struct Facts {
     /// As a master has told them. They are not reported.
     pub labels: Labels,
-    folder: Folder,
+    dir: Directory,
     id: MinionId,
     configured: Map,
     host: Map,
@@ -35,15 +35,15 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    pub(super) fn open(folder: Folder, id: MinionId, configured: Map, host: Map) -> Result<Self, FolderError> {
-        let set = folder.grains()?;
-        let reported = folder.reported_facts()?;
+    pub(super) fn open(dir: Directory, id: MinionId, configured: Map, host: Map) -> Result<Self, DirectoryError> {
+        let set = dir.grains()?;
+        let reported = dir.reported_facts()?;
         let current = Arc::new(grains::merged(&id, &host, &configured, &set));
         let digest = grains::digest(&current);
         let (confirmed, in_flight, refused, waiters) = (false, false, None, Vec::new());
         Ok(Self {
             labels: Labels::new(),
-            folder,
+            dir,
             id,
             configured,
             host,
@@ -96,7 +96,7 @@ impl Facts {
         let kept = if len > FACTS_BYTES_MAX {
             Err(format!("the grains would have {len} bytes, the limit is {FACTS_BYTES_MAX}"))
         } else {
-            self.folder.keep_grains(&set).map_err(|error| error.to_string())
+            self.dir.keep_grains(&set).map_err(|error| error.to_string())
         };
         if let Err(error) = kept {
             // The asker may be gone.
@@ -137,7 +137,7 @@ impl Facts {
         self.confirmed = true;
         let before = std::mem::replace(&mut self.reported, ReportedFacts { ordinal, digest });
         if before != self.reported
-            && let Err(error) = self.folder.keep_reported_facts(&self.reported)
+            && let Err(error) = self.dir.keep_reported_facts(&self.reported)
         {
             tracing::warn!(%error, "the grains will be reported again after a restart");
         }

@@ -193,7 +193,7 @@ impl Core {
                 }
             }
             Ok(Some(kept)) => {
-                if let Err(error) = self.folder.keep_master_list(&kept) {
+                if let Err(error) = self.dir.keep_master_list(&kept) {
                     tracing::error!(%error, "the master list could not be saved");
                 }
                 if self.rules.trust.generation() != generation {

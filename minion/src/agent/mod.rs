@@ -34,7 +34,7 @@ mod subscription;
 
 use crate::config::Config;
 use crate::executor::Executor;
-use crate::folder::FolderError;
+use crate::dir::DirectoryError;
 use crate::journal::JournalError;
 use crate::outbox::OutboxError;
 use futures::FutureExt;
@@ -60,9 +60,9 @@ pub enum StartError {
     /// No master is configured.
     #[error("no master is configured: set `master: [HOST, …]` in the configuration or give --master")]
     NoMaster,
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] DirectoryError),
     /// The journal cannot be used.
     #[error(transparent)]
     Journal(#[from] JournalError),
@@ -107,7 +107,7 @@ pub struct Attached {
 pub struct Agent;
 
 impl Agent {
-    /// Opens the data folder, settles what an earlier life left open, and starts the loop. `io` and `executor` are all
+    /// Opens the data directory, settles what an earlier life left open, and starts the loop. `io` and `executor` are all
     /// that differs between production, a test and the simulation. Has to be called inside a runtime.
     pub fn start(config: Config, io: Io, executor: Arc<dyn Executor>) -> Result<AgentHandle, StartError> {
         Self::start_inside(config, io, executor, |agent| agent)

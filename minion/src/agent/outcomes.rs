@@ -162,7 +162,7 @@ impl Core {
         let jid = jid_of(settled);
         // Only journalled jobs have marks; looking for those of a pure one would cost two syncs.
         if matches!(self.rules.ledger().get(jid), Some(Known::Settled { .. }))
-            && let Err(error) = self.folder.forget_job(jid)
+            && let Err(error) = self.dir.forget_job(jid)
         {
             tracing::warn!(%jid, %error, "the marker files of a job could not be removed");
         }

@@ -1,7 +1,7 @@
-//! `saltern-minion call`: one function, here and now, with files and pillar from the masters or from folders of this host.
+//! `saltern-minion call`: one function, here and now, with files and pillar from the masters or from directories of this host.
 
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs, nested, run_once, start_logging};
-use crate::folder::Folder;
+use crate::dir::Directory;
 use crate::grains;
 use crate::modules::{Context, Invocation};
 use clap::{Args, ValueEnum};
@@ -24,11 +24,11 @@ pub(super) struct CallArgs {
     /// Ask no master: use file_roots and pillar_roots of this host. Naming a root implies it
     #[arg(long)]
     local: bool,
-    /// A folder of the state tree; may be repeated [default: file_roots, else /srv/salt]
-    #[arg(long, value_name = "DIR", value_parser = folder)]
+    /// A directory of the state tree; may be repeated [default: file_roots, else /srv/salt]
+    #[arg(long, value_name = "DIR", value_parser = dir)]
     file_root: Vec<PathBuf>,
-    /// A folder of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
-    #[arg(long, value_name = "DIR", value_parser = folder)]
+    /// A directory of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
+    #[arg(long, value_name = "DIR", value_parser = dir)]
     pillar_root: Vec<PathBuf>,
     /// End with the function's own retcode instead of 1 where it fails
     #[arg(long)]
@@ -50,7 +50,7 @@ enum Output {
 }
 
 /// A root that is named has to be there: a mistyped one would be an empty pillar.
-pub(super) fn folder(text: &str) -> std::io::Result<PathBuf> {
+pub(super) fn dir(text: &str) -> std::io::Result<PathBuf> {
     std::fs::read_dir(text).and_then(|_| std::path::absolute(text))
 }
 
@@ -59,11 +59,11 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     let config = args.settings.load()?;
     let call = Invocation::from_words(&args.function, &args.arguments);
     let call = call.map_err(|error| MinionCliError { line: error.to_string(), code: EXIT_USAGE })?;
-    let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
-    // A user who may not read the data folder sees the grains without those set by hand.
-    let set = folder.grains().unwrap_or_default();
-    let id = folder.id().ok().flatten().filter(|_| config.id_is_hostname).unwrap_or_else(|| config.id.clone());
-    let grains = Arc::new(grains::merged(&id, &grains::facts_with_tree(&folder), &config.grains, &set));
+    let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
+    // A user who may not read the data directory sees the grains without those set by hand.
+    let set = dir.grains().unwrap_or_default();
+    let id = dir.id().ok().flatten().filter(|_| config.id_is_hostname).unwrap_or_else(|| config.id.clone());
+    let grains = Arc::new(grains::merged(&id, &grains::facts_with_tree(&dir), &config.grains, &set));
     let context = Context {
         id,
         grains,

@@ -1,7 +1,7 @@
 //! The command line of `saltern-minion`.
 //!
 //! Exit codes: 0 success · 1 a function failed · 64 the command line is wrong · 70 a fault of the minion itself ·
-//! 75 the host has no name yet · 78 the configuration or the data folder is wrong.
+//! 75 the host has no name yet · 78 the configuration or the data directory is wrong.
 //! Every error is one line on standard error.
 
 mod call;
@@ -12,7 +12,7 @@ mod watchdog;
 use crate::agent::Agent;
 use crate::config::keys::{MinionKeys, OneOrMany};
 use crate::config::{Config, Flags, load};
-use crate::folder::{Folder, lock};
+use crate::dir::{Directory, lock};
 use crate::grains;
 use crate::reserve::Reserve;
 use crate::supervisor::{Supervised, supervise};
@@ -206,15 +206,15 @@ fn is_placeholder(id: &MinionId) -> bool {
 
 /// The id to run under: the configured one, else the one of the last run, else the host's name.
 fn settle_id(config: &Config) -> Result<MinionId, MinionCliError> {
-    let folder = Folder::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
-    let kept = if config.id_is_hostname { folder.id().map_err(MinionCliError::config)? } else { None };
+    let dir = Directory::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
+    let kept = if config.id_is_hostname { dir.id().map_err(MinionCliError::config)? } else { None };
     let id = kept.unwrap_or_else(|| config.id.clone());
     if is_placeholder(&id) {
         let line = format!("{id} is the default name of an unnamed host: give this host a name, or set `id`");
         // The host's name may only be late, so systemd is to try again.
         return Err(MinionCliError { line, code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG } });
     }
-    folder.keep_id(&id).map_err(MinionCliError::config)?;
+    dir.keep_id(&id).map_err(MinionCliError::config)?;
     Ok(id)
 }
 
@@ -245,8 +245,8 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(Reserve::of(&config.data_dir)),
     };
-    let folder = Folder::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
-    let executor = Arc::new(Supervised::new("/proc/self/exe", folder));
+    let dir = Directory::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
+    let executor = Arc::new(Supervised::new("/proc/self/exe", dir));
     let (id, masters, data_dir) = (config.id.clone(), config.masters.clone(), config.data_dir.clone());
     let agent = Agent::start(config, io, executor).map_err(MinionCliError::config)?;
     tracing::info!(%id, fingerprint = %agent.status().fingerprint, ?masters, "saltern-minion {}", env!("CARGO_PKG_VERSION"));
@@ -269,19 +269,19 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
 }
 
 fn fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
-    let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
-    let known = folder.has_identity().map_err(MinionCliError::config)?;
+    let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
+    let known = dir.has_identity().map_err(MinionCliError::config)?;
     // The key is made here if need be, but not while a minion may be making it.
     let _lock = if known { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };
-    let identity = folder.identity(&SystemEntropy).map_err(MinionCliError::config)?;
+    let identity = dir.identity(&SystemEntropy).map_err(MinionCliError::config)?;
     println!("{}", identity.public_key().fingerprint());
     Ok(ExitCode::SUCCESS)
 }
 
 fn supervise_here(root: PathBuf) -> Result<ExitCode, MinionCliError> {
-    let folder = Folder::at(Arc::new(Reserve::of(&root)), root);
+    let dir = Directory::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());
-    run_once(supervise(folder, clock))?.map_err(MinionCliError::other)?;
+    run_once(supervise(dir, clock))?.map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,4 +1,4 @@
-# sh -c THIS - EMPTY-FOLDER COMMAND…, in new namespaces for mounts, processes, IPC and the host's name.
+# sh -c THIS - EMPTY-DIR COMMAND…, in new namespaces for mounts, processes, IPC and the host's name.
 # Runs COMMAND on a copy of this machine's files whose changes stay in memory. It guards against mistakes, not against malice.
 set -eu
 scratch=$1 root=$1/root

@@ -1,6 +1,6 @@
 //! The work behind `saltern assess` and `saltern state test`, which link no state engine. Each prints one JSON document.
 
-use super::call::folder;
+use super::call::dir;
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs};
 use crate::grains;
 use crate::modules::Context;
@@ -24,11 +24,11 @@ pub(super) struct TreeArgs {
     task: Task,
     /// The SLS whose tests are meant; all without any.
     sls: Vec<String>,
-    #[arg(long, value_parser = folder)]
+    #[arg(long, value_parser = dir)]
     file_root: Vec<PathBuf>,
-    #[arg(long, value_parser = folder)]
+    #[arg(long, value_parser = dir)]
     pillar_root: Vec<PathBuf>,
-    /// The environment that the folders stand for.
+    /// The environment that the directories stand for.
     #[arg(long)]
     saltenv: Option<String>,
     /// A file of grains by minion id.
@@ -63,7 +63,7 @@ impl TreeArgs {
         let context = Context { id: config.id, grains, clock, output_bytes_max: config.output_bytes_max, job: None };
         let environments = BTreeSet::from([BASE, self.saltenv.as_deref().unwrap_or(BASE)]);
         let [file_roots, pillar_roots] = [&self.file_root, &self.pillar_root]
-            .map(|folders| environments.iter().map(|name| (name.to_string(), folders.clone())).collect::<Vec<_>>());
+            .map(|dirs| environments.iter().map(|name| (name.to_string(), dirs.clone())).collect::<Vec<_>>());
         let mut settings = StateSettings { local: true, file_roots, pillar_roots, ..config.states };
         settings.options.retain(|key, _| !["master", "saltenv", "pillarenv"].contains(&key.as_str()));
         settings.options.extend(self.saltenv.clone().map(|name| ("saltenv".into(), name.into())));

@@ -31,7 +31,7 @@ pub const SESSION_PORT_DEFAULT: u16 = 4506;
 pub struct Config {
     /// The name it asks to be accepted under.
     pub id: MinionId,
-    /// Whether no id is configured, so that `id` is made of the host's name. One that the data folder keeps goes before that.
+    /// Whether no id is configured, so that `id` is made of the host's name. One that the data directory keeps goes before that.
     pub id_is_hostname: bool,
     /// Masters to start from; the directory adds the others.
     pub masters: Vec<Address>,

@@ -62,7 +62,7 @@ fn link_targets(key: &'static str, written: Option<&[PathBuf]>) -> Result<Vec<Pa
 
 fn environment((name, written): (&String, &Value)) -> Result<(String, Vec<PathBuf>), String> {
     match Vec::<PathBuf>::deserialize(written) {
-        Ok(folders) if folders.iter().all(|folder| folder.is_absolute()) => Ok((name.clone(), folders)),
+        Ok(dirs) if dirs.iter().all(|dir| dir.is_absolute()) => Ok((name.clone(), dirs)),
         Ok(_) | Err(_) => Err(format!("{name}: {written} is not a list of absolute paths")),
     }
 }

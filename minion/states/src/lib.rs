@@ -24,4 +24,4 @@ mod settings;
 
 pub use run::{Engine, STACK_BYTES, Site, assess, progress, run, testing};
 pub use secrets::KnownSecrets;
-pub use settings::{Folders, SaltSettings, StateSettings};
+pub use settings::{Directories, SaltSettings, StateSettings};

@@ -1,14 +1,14 @@
 //! The secrets that this minion has been given, kept so that no outcome shows one.
 //!
 //! A run alone does not know enough: the diff of a changed password holds the former one, and `cmd.run` may print a file that a
-//! run wrote last year. So the texts to hide stay in the data folder, sealed under a key of the minion's identity.
+//! run wrote last year. So the texts to hide stay in the data directory, sealed under a key of the minion's identity.
 //!
 //! **Invariants.** A secret, and what a template made of it, is in that file before a state or command can write it anywhere.
 //! A minion that was never given one has no file.
 //!
 //! **Caveats.** Root on this host can read the identity, and so the file.
 
-use saltern_modules::folder::Folder;
+use saltern_modules::dir::Directory;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::secrets::Secrets;
@@ -35,19 +35,19 @@ const KEPT_BYTES_MAX: usize = 256 << 10;
 /// The secrets of one call, and of those before it.
 pub struct KnownSecrets {
     secrets: Secrets,
-    folder: Folder,
-    /// `None` where the data folder holds no identity, as in a swarm: nothing is kept there.
+    dir: Directory,
+    /// `None` where the data directory holds no identity, as in a swarm: nothing is kept there.
     key: OnceLock<Option<[u8; 32]>>,
     /// How many texts there were when the file last had them all.
     kept: AtomicUsize,
 }
 
 impl KnownSecrets {
-    /// Those that the data folder holds.
+    /// Those that the data directory holds.
     pub fn load(data_dir: &Path) -> Self {
         let known = Self {
             secrets: Secrets::default(),
-            folder: Folder::at(Arc::new(SystemDisk), data_dir),
+            dir: Directory::at(Arc::new(SystemDisk), data_dir),
             key: OnceLock::new(),
             kept: AtomicUsize::new(0),
         };
@@ -59,20 +59,20 @@ impl KnownSecrets {
     /// [`Self::keep`], at no cost unless this call has made a new text.
     pub fn keep_new(&self) -> Result<(), String> {
         if self.len() > self.kept.load(Ordering::Relaxed) {
-            self.keep().map_err(|error| format!("The secrets cannot be noted in the data folder: {error}"))?;
+            self.keep().map_err(|error| format!("The secrets cannot be noted in the data directory: {error}"))?;
             self.kept.store(self.len(), Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Adds the new ones to the data folder. Writes only if there are any.
+    /// Adds the new ones to the data directory. Writes only if there are any.
     pub fn keep(&self) -> io::Result<()> {
         if self.is_empty() {
             self.hide(self.read());
             return Ok(());
         }
         let Some(key) = self.key() else { return Ok(()) };
-        let lock = File::create(self.folder.root().join(LOCK_FILE))?;
+        let lock = File::create(self.dir.root().join(LOCK_FILE))?;
         lock.lock()?;
         let (before, all) = (self.read(), Secrets::default());
         all.hide(before.iter().cloned().chain(self.hidden()));
@@ -88,7 +88,7 @@ impl KnownSecrets {
             return Ok(());
         }
         let sealed = Sealer::new(key).seal(CONTEXT, &serde_json::to_vec(&texts)?, draw(&SystemEntropy));
-        self.folder.disk().replace(&self.folder.root().join(FILE), &sealed)
+        self.dir.disk().replace(&self.dir.root().join(FILE), &sealed)
     }
 
     /// `outcome` without the secrets.
@@ -99,13 +99,13 @@ impl KnownSecrets {
 
     fn key(&self) -> Option<[u8; 32]> {
         *self.key.get_or_init(|| {
-            let identity = self.folder.has_identity().ok()?.then(|| self.folder.identity(&SystemEntropy))?.ok()?;
+            let identity = self.dir.has_identity().ok()?.then(|| self.dir.identity(&SystemEntropy))?.ok()?;
             Some(blake3::derive_key("saltern 2026 secrets of a minion", identity.seed().as_slice()))
         })
     }
 
     fn read(&self) -> Vec<String> {
-        let path = self.folder.root().join(FILE);
+        let path = self.dir.root().join(FILE);
         let Ok(sealed) = std::fs::read(&path) else { return Vec::new() };
         let plain = self.key().and_then(|key| Sealer::new(key).open(CONTEXT, &sealed).ok());
         plain.and_then(|plain| serde_json::from_slice(&plain).ok()).unwrap_or_else(|| {

@@ -4,18 +4,18 @@ use saltern_wire::Map;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// Environments with their folders, both in the order in which they are searched.
-pub type Folders = Vec<(String, Vec<PathBuf>)>;
+/// Environments with their directories, both in the order in which they are searched.
+pub type Directories = Vec<(String, Vec<PathBuf>)>;
 
 /// Where states and pillar come from, and how they are rendered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StateSettings {
-    /// Whether the folders of this host stand in for the masters: `file_client: local`, or `salt-call --local`.
+    /// Whether the directories of this host stand in for the masters: `file_client: local`, or `salt-call --local`.
     pub local: bool,
     /// The state tree.
-    pub file_roots: Folders,
+    pub file_roots: Directories,
     /// The pillar tree.
-    pub pillar_roots: Folders,
+    pub pillar_roots: Directories,
     /// Files and directories outside `file_roots` that its links may lead to.
     #[serde(default)]
     pub file_link_targets: Vec<PathBuf>,
@@ -33,7 +33,7 @@ pub struct StateSettings {
 
 impl Default for StateSettings {
     fn default() -> Self {
-        let base = |folder: &str| vec![("base".into(), vec![folder.into()])];
+        let base = |dir: &str| vec![("base".into(), vec![dir.into()])];
         Self {
             local: false,
             file_roots: base("/srv/salt"),

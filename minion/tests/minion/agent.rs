@@ -21,8 +21,8 @@ async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
     let mut cluster = Cluster::new(&[1]);
     cluster.standing.send_replace(KeyStatus::Pending);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     let status = minion.wait_for(|status| status.standing == Some(KeyStatus::Pending)).await.expect("running");
     assert!(status.attached.is_some() && !status.subscribed);
     let job = cluster.job("test.ping", vec![]);
@@ -43,8 +43,8 @@ async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
 async fn jobs_come_by_session_and_by_fanout_and_run_once() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     let job = cluster.job("test.sleep", vec![json!(3)]);
     for _ in 0..3 {
@@ -58,7 +58,7 @@ async fn jobs_come_by_session_and_by_fanout_and_run_once() {
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
-    let left = std::fs::read_dir(folder.path().join("outbox")).expect("a folder").count();
+    let left = std::fs::read_dir(dir.path().join("outbox")).expect("a directory").count();
     assert_eq!((minion.status().waiting, left), (0, 0));
     minion.stop().await;
 }
@@ -68,8 +68,8 @@ async fn jobs_come_by_session_and_by_fanout_and_run_once() {
 async fn a_large_return_travels_in_parts() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     let mut job = cluster.job("cmd.run", vec![json!("head -c 3000000 /dev/zero | tr '\\0' x")]);
     job.keywords.insert("timeout".into(), json!(60));
@@ -84,8 +84,8 @@ async fn a_large_return_travels_in_parts() {
 async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     master.tell(ToMinion::Credit { bytes: 0 });
     let small = cluster.job("test.ping", vec![]);
@@ -111,8 +111,8 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
 async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
     let mut cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let first = ready(&minion).await.attached.expect("attached").master;
     let at = usize::from(first == MasterId(2));
     let job = cluster.job("test.sleep", vec![json!(5)]);
@@ -136,8 +136,8 @@ async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
 async fn a_killed_master_is_left_at_once() {
     let cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let first = ready(&minion).await.attached.expect("attached").master;
     masters[usize::from(first == MasterId(2))].kill();
     let moved = minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first));
@@ -149,15 +149,15 @@ async fn a_killed_master_is_left_at_once() {
 async fn an_agent_that_stops_in_the_middle_reports_the_job_as_interrupted_once() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     let job = cluster.job("test.sleep", vec![json!(1_000_000)]);
     master.offer(&job, &master.identity);
     cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
     minion.stop().await;
     // The executor that ran it is gone with the process that it was; a new one knows nothing.
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!(outcome.kind, OutcomeKind::Interrupted);
     ready(&minion).await;
@@ -171,8 +171,8 @@ async fn an_agent_that_stops_in_the_middle_reports_the_job_as_interrupted_once()
 async fn returns_wait_while_there_is_no_quorum() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     cluster.truth().refuse = Some(CallError::NoQuorum);
     let jobs: Vec<_> = (0..5).map(|_| cluster.job("test.sleep", vec![json!(0)])).collect();
@@ -181,7 +181,7 @@ async fn returns_wait_while_there_is_no_quorum() {
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(cluster.truth().returns.is_empty() && minion.status().waiting == 5);
     minion.stop().await;
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     cluster.truth().refuse = None;
     for job in &jobs {
@@ -196,8 +196,8 @@ async fn returns_wait_while_there_is_no_quorum() {
 async fn forged_jobs_and_those_of_another_cluster_do_not_run() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     let forged = cluster.job("test.ping", vec![]);
     master.offer(&forged, &Identity::from_seed([99; 32]));
@@ -219,8 +219,8 @@ async fn forged_jobs_and_those_of_another_cluster_do_not_run() {
 async fn a_master_of_another_ca_is_never_told_anything() {
     let cluster = Cluster::new(&[1]);
     let _evil = cluster.master_certified_by(1, &Identity::from_seed([66; 32])).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(minion.status().attached, None);
     assert_eq!((cluster.truth().attaches, minion.status().standing), (0, None));
@@ -231,8 +231,8 @@ async fn a_master_of_another_ca_is_never_told_anything() {
 async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed() {
     let mut cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     cluster.publish_master_list(1, 2, &[2]);
     let moved = minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master == MasterId(2)));
@@ -256,8 +256,8 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
 async fn a_rejected_key_keeps_away_and_a_deleted_one_enrols_again() {
     let cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     cluster.standing.send_replace(KeyStatus::Rejected);
     minion.wait_for(|status| status.standing == Some(KeyStatus::Rejected)).await.expect("running");
@@ -275,8 +275,8 @@ async fn a_rejected_key_keeps_away_and_a_deleted_one_enrols_again() {
 async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut config = cluster.config(folder.path(), &[1]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut config = cluster.config(dir.path(), &[1]);
     config.outbox_bytes_max = 10;
     let minion = cluster.minion(config);
     ready(&minion).await;
@@ -299,8 +299,8 @@ async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
 async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
     let mut cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut config = cluster.config(folder.path(), &[1, 2]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut config = cluster.config(dir.path(), &[1, 2]);
     let own = |name: &str, function: &str, arguments| MineFunction {
         name: name.into(),
         function: function.into(),
@@ -339,15 +339,15 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
 async fn grains_are_set_kept_and_reported() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     let set = cluster.job("grains.setval", vec![json!("role"), json!("web")]);
     master.offer(&set, &master.identity);
     assert_eq!(cluster.outcome(set.jid).await.value, json!({"role": "web"}));
     assert_eq!(cluster.truth().facts.as_ref().and_then(|facts| facts.get("role").cloned()), Some(json!("web")));
     minion.stop().await;
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     let get = cluster.job("grains.get", vec![json!("role")]);
     master.offer(&get, &master.identity);
@@ -359,8 +359,8 @@ async fn grains_are_set_kept_and_reported() {
 async fn running_jobs_are_seen_and_ended() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     let long = cluster.job("test.sleep", vec![json!(1_000_000)]);
     master.offer(&long, &master.identity);
@@ -384,8 +384,8 @@ async fn running_jobs_are_seen_and_ended() {
 async fn unknown_functions_and_wrong_arguments_come_back_in_words() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     let unknown = cluster.job("no.such_fn", vec![]);
     master.offer(&unknown, &master.identity);

@@ -25,15 +25,15 @@ async fn offer_batched(cluster: &mut Cluster, master: &Master, minion: &saltern_
 async fn a_claim_survives_a_restart_of_the_agent_and_the_loss_of_its_master() {
     let mut cluster = Cluster::new(&[1, 2]);
     let first = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a directory");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let job = offer_batched(&mut cluster, &first, &minion).await;
 
     minion.stop().await;
     first.kill();
     cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Confirmed(Signed::new(&job, &first.identity)));
     let _second = cluster.master(2).await;
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
 
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("ran")));
@@ -44,8 +44,8 @@ async fn a_claim_survives_a_restart_of_the_agent_and_the_loss_of_its_master() {
 async fn a_job_whose_slot_is_denied_never_runs_and_returns_nothing() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a directory");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     let job = offer_batched(&mut cluster, &master, &minion).await;
 
     let claims_before = cluster.truth().claims[&job.jid];
@@ -54,7 +54,7 @@ async fn a_job_whose_slot_is_denied_never_runs_and_returns_nothing() {
 
     // Neither a restart nor a late offer brings the job back.
     minion.stop().await;
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     tokio::time::sleep(Duration::from_secs(30)).await;
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -68,8 +68,8 @@ async fn a_job_whose_slot_is_denied_never_runs_and_returns_nothing() {
 async fn a_job_that_was_killed_before_its_start_fails_without_running() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a directory");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     let job = offer_batched(&mut cluster, &master, &minion).await;
 
     cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Killed);
@@ -84,8 +84,8 @@ async fn a_job_that_was_killed_before_its_start_fails_without_running() {
 async fn a_confirmation_that_the_kill_has_overtaken_starts_nothing() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let folder = tempfile::tempdir().expect("a directory");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     let job = offer_batched(&mut cluster, &master, &minion).await;
 
     // The answer to one claim is delayed. The job is killed before any further claim.

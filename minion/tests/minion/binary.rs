@@ -32,7 +32,7 @@ fn complaint(output: &Output) -> String {
 
 #[test]
 fn wrong_configurations_end_with_78_and_one_line() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let whole = format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
     for (yaml, expect) in [
@@ -56,8 +56,8 @@ fn wrong_configurations_end_with_78_and_one_line() {
 }
 
 #[test]
-fn a_data_folder_that_cannot_be_used_is_named() {
-    let root = tempfile::tempdir().expect("a folder");
+fn a_data_directory_that_cannot_be_used_is_named() {
+    let root = tempfile::tempdir().expect("a directory");
     let file = root.path().join("file");
     std::fs::write(&file, "").expect("written");
     let yaml = format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}/data\n", file.display());
@@ -67,17 +67,17 @@ fn a_data_folder_that_cannot_be_used_is_named() {
 }
 
 #[test]
-fn a_second_process_on_the_same_folder_is_refused() {
-    let root = tempfile::tempdir().expect("a folder");
+fn a_second_process_on_the_same_directory_is_refused() {
+    let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
-    let lock = saltern_minion::folder::lock(&data).expect("free");
+    let lock = saltern_minion::dir::lock(&data).expect("free");
     let yaml = format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
     let output = configured(root.path(), &yaml, &["run"]);
     let text = complaint(&output);
     let pid = format!("pid {}", std::process::id());
     assert!(text.contains("another minion") && text.contains(&pid), "{text}");
     assert_eq!(output.status.code(), Some(78));
-    assert_eq!(std::fs::read_dir(&data).expect("a folder").count(), 1, "only the lock is there");
+    assert_eq!(std::fs::read_dir(&data).expect("a directory").count(), 1, "only the lock is there");
     drop(lock);
 }
 
@@ -92,7 +92,7 @@ fn wrong_usage_ends_with_64() {
 
 #[test]
 fn the_fingerprint_stays() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let print = || program().args(["fingerprint", "--data-dir"]).arg(&data).output().expect("ran");
     let first = String::from_utf8(print().stdout).expect("text");
@@ -163,7 +163,7 @@ fn commands_run_as_they_are_told() {
 
 #[tokio::test]
 async fn a_timeout_ends_the_command_and_its_children() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let child = root.path().join("child");
     // The child ignores the polite signal.
     let command = format!("(trap '' TERM; sleep 600) & echo $! > {}; echo begun; wait; sleep 600", child.display());
@@ -186,7 +186,7 @@ async fn a_timeout_ends_the_command_and_its_children() {
 
 #[test]
 fn output_is_limited_and_says_what_was_cut() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     std::fs::write(root.path().join("minion.yaml"), "output_bytes_max: 2048\nid: a\n").expect("written");
     let output = program()
         .args(["call", "-o", "json", "-c"])

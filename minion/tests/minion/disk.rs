@@ -1,11 +1,11 @@
 //! Tests of a disk that takes nothing for a while, or gives back something else than it was given.
 //!
 //! What the agent itself writes goes to a disk that fails as it is told; what a supervisor writes goes to the real one, with
-//! a folder standing where its file should.
+//! a directory standing where its file should.
 
 use crate::common::{Cluster, ORDINAL};
 use parking_lot::Mutex;
-use saltern_minion::folder::Folder;
+use saltern_minion::dir::Directory;
 use saltern_minion::supervisor::Supervised;
 use saltern_minion::{Agent, AgentHandle, Executor};
 use saltern_pubsub::disk::SystemDisk;
@@ -63,12 +63,12 @@ impl Disk for Moody {
         SystemDisk.remove(path)
     }
 
-    fn list(&self, folder: &Path) -> Result<Vec<String>> {
-        SystemDisk.list(folder)
+    fn list(&self, dir: &Path) -> Result<Vec<String>> {
+        SystemDisk.list(dir)
     }
 
-    fn make_folder(&self, folder: &Path) -> Result<()> {
-        SystemDisk.make_folder(folder)
+    fn make_dir(&self, dir: &Path) -> Result<()> {
+        SystemDisk.make_dir(dir)
     }
 }
 
@@ -95,7 +95,7 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
     ] {
         let mut cluster = Cluster::new(&[1]);
         let master = cluster.master(1).await;
-        let (root, disk) = (tempfile::tempdir().expect("a folder"), Moody::default());
+        let (root, disk) = (tempfile::tempdir().expect("a directory"), Moody::default());
         let config = cluster.config(root.path(), &[1]);
         let minion = cluster.minion_on(config.clone(), Arc::new(disk.clone()));
         ready(&minion).await;
@@ -131,7 +131,7 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
 async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_restart() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let (root, disk) = (tempfile::tempdir().expect("a folder"), Moody::default());
+    let (root, disk) = (tempfile::tempdir().expect("a directory"), Moody::default());
     let minion = cluster.minion_on(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
     ready(&minion).await;
     disk.refuse("outbox", ErrorKind::StorageFull);
@@ -148,7 +148,7 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     assert_eq!(cluster.outcome(inside.jid).await.value, json!({"role": "web"}));
     at_rest(&minion).await;
     let emptied = async {
-        while std::fs::read_dir(root.path().join("outbox")).expect("a folder").count() > 0 {
+        while std::fs::read_dir(root.path().join("outbox")).expect("a directory").count() > 0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
@@ -161,7 +161,7 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
 async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let (root, disk) = (tempfile::tempdir().expect("a folder"), Moody::default());
+    let (root, disk) = (tempfile::tempdir().expect("a directory"), Moody::default());
     let minion = cluster.minion_on(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
     ready(&minion).await;
     let job = cluster.job("test.sleep", vec![json!(5)]);
@@ -185,8 +185,8 @@ async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can(
 
 /// A minion whose jobs run under real supervisors.
 async fn supervised(cluster: &Cluster, root: &Path) -> AgentHandle {
-    let folder = Folder::open(Arc::new(SystemDisk), root).expect("opens");
-    let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, folder));
+    let dir = Directory::open(Arc::new(SystemDisk), root).expect("opens");
+    let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, dir));
     let minion = Agent::start(cluster.config(root, &[1]), cluster.io(), executor).expect("starts");
     ready(&minion).await;
     minion
@@ -196,11 +196,11 @@ async fn supervised(cluster: &Cluster, root: &Path) -> AgentHandle {
 async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let minion = supervised(&cluster, root.path()).await;
     let marks = root.path().join("marks");
     let job = cluster.job("cmd.run", vec![json!(format!("echo start >> {}; echo done", marks.display()))]);
-    // Where the result is written before it gets its name stands a folder.
+    // Where the result is written before it gets its name stands a directory.
     let way = root.path().join("outbox").join(format!("{}.tmp~", job.jid));
     std::fs::create_dir(&way).expect("made");
     master.offer(&job, &master.identity);
@@ -229,7 +229,7 @@ async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
 async fn a_job_whose_mark_cannot_be_written_is_not_started_and_says_why() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let minion = supervised(&cluster, root.path()).await;
     let job = cluster.job("cmd.run", vec![json!(format!("touch {}/ran", root.path().display()))]);
     std::fs::create_dir(root.path().join("jobs").join(format!("{}.started.tmp~", job.jid))).expect("made");
@@ -245,7 +245,7 @@ async fn a_job_whose_mark_cannot_be_written_is_not_started_and_says_why() {
 async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let marks = root.path().join("marks");
     let mut minion = supervised(&cluster, root.path()).await;
     let mut jobs = Vec::new();

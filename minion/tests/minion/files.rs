@@ -19,7 +19,7 @@ type Fault = fn(&Read, &mut Vec<Part>) -> Result<(), String>;
 
 pub const SOUND: Fault = |_, _| Ok(());
 
-/// Serves one folder of files, and notes what it is asked.
+/// Serves one directory of files, and notes what it is asked.
 pub struct Master {
     objects: Vec<(ObjectName, Object)>,
     commit: ObjectId,
@@ -29,7 +29,7 @@ pub struct Master {
 
 impl Master {
     pub fn of(files: &[(&str, &[u8])], fault: Fault) -> Arc<Self> {
-        let (mut objects, mut folder) = (Vec::new(), Tree::default());
+        let (mut objects, mut dir) = (Vec::new(), Tree::default());
         let mut add = |name, object: Object| {
             objects.push((name, object.clone()));
             object.id().expect("an id")
@@ -37,9 +37,9 @@ impl Master {
         for (name, content) in files {
             let id =
                 add(ObjectName::Path((*name).into()), Object { kind: ObjectKind::Blob, content: content.to_vec() });
-            folder.entries.insert((*name).into(), Entry { kind: EntryKind::File, id });
+            dir.entries.insert((*name).into(), Entry { kind: EntryKind::File, id });
         }
-        let files = add(ObjectName::Path(String::new()), folder.to_object());
+        let files = add(ObjectName::Path(String::new()), dir.to_object());
         let tree = add(ObjectName::Root, Root { files, modes: None }.to_object());
         let commit = add(ObjectName::Commit, Commit { tree, parents: Vec::new(), subject: "a".into() }.to_object());
         Arc::new(Self { objects, commit, fault, reads: Mutex::default() })
@@ -49,8 +49,8 @@ impl Master {
         Revisions { files: [(Environment::base(), self.commit)].into(), ..Revisions::default() }
     }
 
-    fn remote(self: &Arc<Self>, folder: &Path, cache_bytes_max: u64) -> Remote {
-        Remote::new(self.clone(), Some(self.revisions()), folder, cache_bytes_max)
+    fn remote(self: &Arc<Self>, dir: &Path, cache_bytes_max: u64) -> Remote {
+        Remote::new(self.clone(), Some(self.revisions()), dir, cache_bytes_max)
     }
 
     pub fn take_reads(&self) -> Vec<Read> {
@@ -86,14 +86,14 @@ pub fn large() -> Vec<u8> {
 
 #[test]
 fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let asked_for = |last: &[u8]| {
         let master = Master::of(&[("a", b"1"), ("b", b""), ("c", last)], SOUND);
-        let revision = master.remote(folder.path(), u64::MAX).revision("base").expect("named").expect("there");
+        let revision = master.remote(dir.path(), u64::MAX).revision("base").expect("named").expect("there");
         revision.fetch_files(&["a", "b", "c", "absent", "../a"].map(String::from)).expect("fetched");
         master.take_reads().iter().map(|read| read.objects.len()).collect::<Vec<_>>()
     };
-    assert_eq!(asked_for(b"3"), [1, 1, 1, 3], "commit, root, folder, files");
+    assert_eq!(asked_for(b"3"), [1, 1, 1, 3], "commit, root, directory, files");
     assert!(asked_for(b"3").is_empty());
     assert_eq!(asked_for(b"4"), [1, 1, 1, 1]);
 }
@@ -119,38 +119,38 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
         ),
     ];
     for (fault, says) in faults {
-        let folder = tempfile::tempdir().expect("a folder");
-        let error = Master::of(&[], fault).remote(folder.path(), u64::MAX).read("base", "absent").expect_err(says);
+        let dir = tempfile::tempdir().expect("a directory");
+        let error = Master::of(&[], fault).remote(dir.path(), u64::MAX).read("base", "absent").expect_err(says);
         assert!(error.to_string().contains(says), "{error}");
     }
 }
 
 #[test]
 fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
-    let (folder, content) = (tempfile::tempdir().expect("a folder"), large());
+    let (dir, content) = (tempfile::tempdir().expect("a directory"), large());
     let breaks =
         Master::of(&[("a", &content)], |read, _| if read.offset < 1 << 20 { Ok(()) } else { Err("gone".into()) });
-    assert!(breaks.remote(folder.path(), u64::MAX).read("base", "a").is_err());
+    assert!(breaks.remote(dir.path(), u64::MAX).read("base", "a").is_err());
     let slow = Master::of(&[("a", &content)], |_, parts| {
         parts[0].body.truncate(50_000);
         Ok(())
     });
-    assert!(slow.remote(folder.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
+    assert!(slow.remote(dir.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
     assert!(slow.take_reads()[1..].iter().all(|read| read.offset >= 1 << 20), "only the size is asked for again");
 }
 
 #[test]
 fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
-    let (folder, content) = (tempfile::tempdir().expect("a folder"), large());
+    let (dir, content) = (tempfile::tempdir().expect("a directory"), large());
     let master = Master::of(&[("a", &content), ("b", b"small")], SOUND);
-    master.remote(folder.path(), u64::MAX).file("base", "b").expect("fetched");
+    master.remote(dir.path(), u64::MAX).file("base", "b").expect("fetched");
     // It adds nothing itself.
-    let first = master.remote(folder.path(), 0);
+    let first = master.remote(dir.path(), 0);
     let in_use = first.file("base", "b").expect("fetched").expect("there");
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                assert!(master.remote(folder.path(), 0).read("base", "a").expect("read").as_ref() == Some(&content))
+                assert!(master.remote(dir.path(), 0).read("base", "a").expect("read").as_ref() == Some(&content))
             });
         }
     });
@@ -162,11 +162,11 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
 
 #[test]
 fn a_file_begins_with_a_small_part_and_parts_grow_on_a_fast_link() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let content = large();
     let master = Master::of(&[("a", &content)], SOUND);
 
-    assert!(master.remote(folder.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
+    assert!(master.remote(dir.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
 
     let reads = master.take_reads().into_iter().filter(|read| read.objects == [ObjectName::Path("a".into())]);
     let lengths: Vec<usize> = reads.map(|read| read.length).collect();
@@ -177,8 +177,8 @@ fn a_file_begins_with_a_small_part_and_parts_grow_on_a_fast_link() {
 #[test]
 fn the_next_agent_gets_no_call_that_might_act_twice() {
     let at_a_dying_agent = |function: &str, argument: &str| {
-        let folder = tempfile::tempdir().expect("a folder");
-        let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("a socket");
+        let dir = tempfile::tempdir().expect("a directory");
+        let listener = UnixListener::bind(dir.path().join("agent.sock")).expect("a socket");
         std::thread::spawn(move || {
             for answer in [Vec::new(), saltern_wire::encode(&Response::Agent(Ok(true.into())))] {
                 let (mut stream, _) = listener.accept().expect("a call");
@@ -186,7 +186,7 @@ fn the_next_agent_gets_no_call_that_might_act_twice() {
             }
         });
         let call = Invocation { function: function.into(), arguments: vec![argument.into()], ..Invocation::default() };
-        Socket::of(folder.path()).call_agent(call)
+        Socket::of(dir.path()).call_agent(call)
     };
     for (function, argument) in [("mine.get", "*"), ("mine.send", "network.ip_addrs"), ("mine.delete", "a")] {
         assert_eq!(at_a_dying_agent(function, argument), Ok(true.into()), "{function}");

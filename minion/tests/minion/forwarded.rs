@@ -84,7 +84,7 @@ struct Scene {
     cluster: Cluster,
     masters: Vec<Master>,
     outside: Arc<Outside>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 const GATEWAY: [&str; 3] = ["gw:14506", "gw:24506", "gw:34506"];
@@ -96,12 +96,12 @@ impl Scene {
         let masters = vec![cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
         let state = Mutex::new(OutsideState { pool: vec![1, 2, 3], ..OutsideState::default() });
         let outside = Arc::new(Outside { inner: cluster.io().transport, state });
-        Self { cluster, masters, outside, folder: tempfile::tempdir().expect("a directory") }
+        Self { cluster, masters, outside, dir: tempfile::tempdir().expect("a directory") }
     }
 
     /// Starts the minion with these addresses. Each fan-out is one port below its session.
     fn start(&self, addresses: &[&str], standby: bool) -> AgentHandle {
-        let mut config = self.cluster.config(self.folder.path(), &[]);
+        let mut config = self.cluster.config(self.dir.path(), &[]);
         config.masters = addresses.iter().map(|text| text.parse().expect("an address")).collect();
         let ports = config.masters.iter().map(|address| (address.clone(), address.port() - 1));
         config.publish_port = PublishPort::PerAddress(ports.collect());
@@ -274,8 +274,8 @@ async fn a_minion_with_one_forwarded_master_stays_and_seldom_looks_for_the_other
 async fn a_minion_that_knows_one_master_by_an_alias_still_finds_the_others() {
     let cluster = Cluster::new(&[1, 2, 3]);
     let masters = [cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
-    let folder = tempfile::tempdir().expect("a directory");
-    let mut config = cluster.config(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut config = cluster.config(dir.path(), &[]);
     config.masters = vec![Address::new("localhost", 4506)];
 
     // On the host of master 1, `localhost` is another name for that master.

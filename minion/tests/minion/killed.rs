@@ -3,7 +3,7 @@
 use crate::common::Cluster;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
 use saltern_minion::executor::Work;
-use saltern_minion::folder::Folder;
+use saltern_minion::dir::Directory;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::job::OutcomeKind;
@@ -66,8 +66,8 @@ impl Drop for Process {
 }
 
 fn supervisor_of(root: &Path, jid: JobId) -> Option<Pid> {
-    let folder = Folder::at(Arc::new(SystemDisk), root.join("data"));
-    let work: Work = decode(&SystemDisk.read(&folder.job_started(jid), 1 << 20).ok()??).ok()?;
+    let dir = Directory::at(Arc::new(SystemDisk), root.join("data"));
+    let work: Work = decode(&SystemDisk.read(&dir.job_started(jid), 1 << 20).ok()??).ok()?;
     Pid::from_raw(i32::try_from(work.pid).ok()?)
 }
 
@@ -88,7 +88,7 @@ async fn answers(cluster: &mut Cluster, master: &crate::common::Master) {
 async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     let mut cluster = Cluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
     let (marks, gate) = (root.path().join("marks"), root.path().join("gate"));
@@ -156,7 +156,7 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
     let mut cluster = Cluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
     for Death { point, kinds, runs } in deaths {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let marks = root.path().join("marks");
         let mut minion = Process::start_with(&cluster, root.path(), &format!("{point}=abort"));
         let job = cluster.job("cmd.run", vec![json!(format!("echo run >> {}; echo done", marks.display()))]);
@@ -188,7 +188,7 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
 async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_itself() {
     let mut cluster = Cluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
     let pid = Pid::from_raw(i32::try_from(minion.0.id()).expect("a pid"));
@@ -222,7 +222,7 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
 async fn an_idle_minion_is_small() {
     let mut cluster = Cluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
     // A release build is to have 12 MiB with its program, which `ops/bench fleet` measures. How many pages of a program without
@@ -236,7 +236,7 @@ async fn an_idle_minion_is_small() {
 async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     let mut cluster = Cluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| {
         std::fs::write(root.path().join(name), text.replace("TMP", &root.path().to_string_lossy())).expect("written");
     };

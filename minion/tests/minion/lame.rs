@@ -14,10 +14,10 @@ async fn listens(minion: &AgentHandle, wanted: impl Fn(MasterId) -> bool, within
 }
 
 /// Attaches a minion to one of two masters, makes that one lame, and gives it back.
-async fn attached_to_a_lame_one(lame: Lame, folder: &std::path::Path) -> (Cluster, [Master; 2], AgentHandle, MasterId) {
+async fn attached_to_a_lame_one(lame: Lame, dir: &std::path::Path) -> (Cluster, [Master; 2], AgentHandle, MasterId) {
     let cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let minion = cluster.minion(cluster.config(folder, &[1, 2]));
+    let minion = cluster.minion(cluster.config(dir, &[1, 2]));
     let first = listens(&minion, |_| true, 30).await;
     cluster.truth().lame.insert(first, lame);
     (cluster, masters, minion, first)
@@ -25,16 +25,16 @@ async fn attached_to_a_lame_one(lame: Lame, folder: &std::path::Path) -> (Cluste
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_loses_its_quorum_is_left_for_one_that_has_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_cluster, _masters, minion, first) = attached_to_a_lame_one(Lame::NoQuorum, folder.path()).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let (_cluster, _masters, minion, first) = attached_to_a_lame_one(Lame::NoQuorum, dir.path()).await;
     listens(&minion, |master| master != first, 15).await;
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (mut cluster, masters, minion, first) = attached_to_a_lame_one(Lame::NoQuorum, folder.path()).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut cluster, masters, minion, first) = attached_to_a_lame_one(Lame::NoQuorum, dir.path()).await;
     for master in &masters {
         cluster.truth().lame.insert(master.id, Lame::NoQuorum);
     }
@@ -60,15 +60,15 @@ async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
 async fn a_master_that_says_or_grants_nothing_is_left() {
     for lame in [Lame::Mute, Lame::NoGrant] {
         let cluster = Cluster::new(&[1, 2]);
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let _masters = [cluster.master(1).await, cluster.master(2).await];
-        let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+        let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
         let first = minion.wait_for(|status| status.attached.is_some()).await.expect("running");
         let first = first.attached.expect("attached").master;
         minion.stop().await;
         // Its choice does not depend on the run: it comes back to the same one.
         cluster.truth().lame.insert(first, lame);
-        let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+        let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
         let status = minion.wait_for(|status| status.attached.is_some()).await.expect("running");
         assert_eq!(status.attached.expect("attached").master, first);
         listens(&minion, |master| master != first, 20).await;
@@ -79,8 +79,8 @@ async fn a_master_that_says_or_grants_nothing_is_left() {
 #[tokio::test(start_paused = true)]
 async fn a_master_that_takes_no_call_is_left_and_the_outcome_goes_through_another() {
     for lame in [Lame::Busy, Lame::Deaf] {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (mut cluster, masters, minion, first) = attached_to_a_lame_one(lame, folder.path()).await;
+        let dir = tempfile::tempdir().expect("a directory");
+        let (mut cluster, masters, minion, first) = attached_to_a_lame_one(lame, dir.path()).await;
         let job = cluster.job("test.sleep", vec![json!(0)]);
         masters[usize::from(first == MasterId(2))].offer(&job, &masters[0].identity);
         listens(&minion, |master| master != first, 45).await;

@@ -82,7 +82,7 @@ fn surroundings(tree: &Path) -> Value {
         around["options"] = json!({"disable_modules": ["postgres"]});
     }
     match PILLARS.iter().map(|place| tree.join(place.replace("NAME", &name))).find(|pillar| pillar.exists()) {
-        Some(folder) if folder.is_dir() => around["pillar_roots"] = json!([folder]),
+        Some(dir) if dir.is_dir() => around["pillar_roots"] = json!([dir]),
         Some(file) => {
             around["pillar_files"] =
                 json!({"top.sls": "base: {'*': [data]}", "data.sls": std::fs::read_to_string(file).expect("text")})
@@ -144,9 +144,9 @@ fn tally(questions: &[Value], of_salt: &[Value], asked: &str, answered: &str) ->
 
 #[test]
 fn public_trees_render_and_compile_as_in_salt() {
-    let folder = std::env::var_os("SALTERN_FORMULAS").expect("SALTERN_FORMULAS names public trees: see ops/docs/guide/states.md");
+    let dir = std::env::var_os("SALTERN_FORMULAS").expect("SALTERN_FORMULAS names public trees: see ops/docs/guide/states.md");
     let mut trees: Vec<PathBuf> =
-        std::fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path()).collect();
+        std::fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path()).collect();
     trees.sort();
     assert!(!trees.is_empty(), "SALTERN_FORMULAS is empty");
     let mut all = Vec::new();
@@ -233,7 +233,7 @@ fn random_requisites_give_salts_order_and_results() {
 
 #[test]
 fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes() {
-    let tree = tempfile::tempdir().expect("a folder");
+    let tree = tempfile::tempdir().expect("a directory");
     let sls = "unzip: pkg.installed\nbash: pkg.installed\ncurl: pkg.installed\n\
                one transaction: {cmd.run: [name: grep ^Install /var/log/apt/history.log | grep unzip | grep -q curl]}\n\
                no-such-package: pkg.installed\ngit: pkg.installed\n";
@@ -241,7 +241,7 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
     let mut machine = Command::new(reference("machine"));
     machine.arg("-m").arg(format!("{}:/srv/salt", tree.path().display()));
-    machine.arg("-m").arg(format!("{}:/opt/ours", program.parent().expect("a folder").display()));
+    machine.arg("-m").arg(format!("{}:/opt/ours", program.parent().expect("a directory").display()));
     let line = "-p unzip -p curl -p git env SALTERN_MINION_STATE_AGGREGATE=true /opt/ours/saltern-minion call -o json state.apply a";
     let output = machine.args(line.split(' ')).output().expect("runs");
     let said = String::from_utf8_lossy(&output.stderr);

@@ -52,7 +52,7 @@ struct Ran {
 
 /// Runs `state` on line 3, behind two states that leave the inputs of templates alone.
 fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let sls = format!(
         "{{/first: {{file.managed: [contents: a, reload_modules: True]}},\n ping: {{module.run: [test.ping: []]}},\n /last: {{{state}}}}}"
     );

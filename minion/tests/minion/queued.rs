@@ -13,8 +13,8 @@ async fn a_starting_minion_stays_with_a_master_that_offers_hundreds_of_jobs() {
     let offer = |job| ToMinion::Offer(Offer { job: Signed::new(job, &master.identity), remaining_ms: 60_000 });
     let accepted = ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: ORDINAL });
     cluster.truth().before_proof = [vec![accepted], vec![offer(&first); 300], vec![offer(&last)]].concat();
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     assert!(cluster.outcome(first.jid).await.success);
     master.offer(&last, &master.identity);
     assert!(cluster.outcome(last.jid).await.success, "a dropped offer is taken when it comes again");

@@ -20,15 +20,15 @@ async fn ready(minion: &AgentHandle) {
 async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
     let mut cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     ready(&minion).await;
     cluster.publish_master_list(2, 5, &[1, 2]);
     // Time goes on once every task is idle: the minion knows the master list before the first offer.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let stranger = Identity::from_seed([99; 32]);
     let mut make = |change: &dyn Fn(&mut Job)| {
-        let mut job = cluster.job("cmd.run", vec![json!(format!("touch {}/ran", folder.path().display()))]);
+        let mut job = cluster.job("cmd.run", vec![json!(format!("touch {}/ran", dir.path().display()))]);
         job.generation = 2;
         change(&mut job);
         job
@@ -84,7 +84,7 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
     for (reason, exactly) in expect {
         assert_eq!(count(&counts, reason), exactly, "{reason}: {counts}");
     }
-    assert!(!folder.path().join("ran").exists(), "nothing of it ran");
+    assert!(!dir.path().join("ran").exists(), "nothing of it ran");
     assert_eq!(cluster.truth().accepted.len(), 0, "nothing of it was taken");
     minion.stop().await;
 }

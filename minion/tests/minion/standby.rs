@@ -43,8 +43,8 @@ async fn three(cluster: &Cluster) -> Vec<Master> {
 async fn a_killed_master_is_replaced_by_the_second_session_at_once_with_a_job_in_flight() {
     let mut cluster = Cluster::new(&[1, 2, 3]);
     let masters = three(&cluster).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2, 3]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let before = ready(&minion).await;
     let (primary, standby) = (primary_of(&before), standby_of(&before));
     let job = cluster.job("test.sleep", vec![json!(3)]);
@@ -74,8 +74,8 @@ async fn a_frozen_master_is_left_sooner_with_a_second_session_and_at_once_when_o
     for push in [false, true] {
         let cluster = Cluster::new(&[1, 2]);
         let masters = [cluster.master(1).await, cluster.master(2).await];
-        let folder = tempfile::tempdir().expect("a folder");
-        let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+        let dir = tempfile::tempdir().expect("a directory");
+        let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
         let before = ready(&minion).await;
         let (primary, standby) = (primary_of(&before), standby_of(&before));
         let clock = cluster.io().clock;
@@ -96,8 +96,8 @@ async fn a_frozen_master_is_left_sooner_with_a_second_session_and_at_once_when_o
 async fn a_master_that_is_called_dead_and_answers_is_kept() {
     let cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let before = ready(&minion).await;
     let (primary, standby) = (primary_of(&before), standby_of(&before));
     for peer in [primary, standby, MasterId(9)] {
@@ -112,8 +112,8 @@ async fn a_master_that_is_called_dead_and_answers_is_kept() {
 async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     let mut cluster = Cluster::new(&[1, 2, 3]);
     let masters = three(&cluster).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2, 3]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let before = ready(&minion).await;
     let (primary, standby) = (primary_of(&before), standby_of(&before));
     let third = MasterId(6 - primary.0 - standby.0);
@@ -145,8 +145,8 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
 async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost() {
     let cluster = Cluster::new(&[1, 2, 3]);
     let masters = three(&cluster).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2, 3]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let before = ready(&minion).await;
     let (primary, standby) = (primary_of(&before), standby_of(&before));
     let third = MasterId(6 - primary.0 - standby.0);
@@ -165,8 +165,8 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
     for (wait_ms, moves) in [(4_000, true), (20_000, false)] {
         let cluster = Cluster::new(&[1, 2, 3]);
         let masters = three(&cluster).await;
-        let folder = tempfile::tempdir().expect("a folder");
-        let minion = cluster.minion(cluster.config(folder.path(), &[1, 2, 3]));
+        let dir = tempfile::tempdir().expect("a directory");
+        let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
         let before = ready(&minion).await;
         let (primary, standby) = (primary_of(&before), standby_of(&before));
         let third = MasterId(6 - primary.0 - standby.0);
@@ -192,8 +192,8 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
 async fn how_far_its_master_is_a_minion_tells_that_one_and_no_other() {
     let cluster = Cluster::new(&[1, 2, 3]);
     let _masters = three(&cluster).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2, 3]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let primary = primary_of(&ready(&minion).await);
     cluster.until("it to be told", |truth| (truth.round_trips.len() >= 3).then_some(())).await;
     // Long enough for pings on the session that waits.
@@ -207,8 +207,8 @@ async fn how_far_its_master_is_a_minion_tells_that_one_and_no_other() {
 async fn a_draining_master_is_left_for_the_second_session() {
     let cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let before = ready(&minion).await;
     let (primary, standby) = (primary_of(&before), standby_of(&before));
     of(&masters, primary).tell(ToMinion::Move { to: None, reason: MoveReason::Drain, within_ms: 10_000 });
@@ -220,8 +220,8 @@ async fn a_draining_master_is_left_for_the_second_session() {
 async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_was_sent() {
     let cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let home = primary_of(&ready(&minion).await);
     let away = MasterId(3 - home.0);
     let failback = ToMinion::Move { to: Some(home), reason: MoveReason::Failback, within_ms: 10_000 };
@@ -249,8 +249,8 @@ async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_wa
 async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configured_with() {
     let mut cluster = Cluster::new(&[1, 2]);
     let mut masters = vec![cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let config = cluster.config(folder.path(), &[1, 2]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = cluster.config(dir.path(), &[1, 2]);
     let minion = cluster.minion(config.clone());
     ready(&minion).await;
     for (version, (gone, new)) in (2..).zip([(1, 3), (2, 4)]) {
@@ -279,8 +279,8 @@ async fn a_removed_master_that_keeps_quiet_is_left_as_soon_as_the_other_session_
     for primary_is_removed in [true, false] {
         let cluster = Cluster::new(&[1, 2]);
         let masters = [cluster.master(1).await, cluster.master(2).await];
-        let folder = tempfile::tempdir().expect("a folder");
-        let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+        let dir = tempfile::tempdir().expect("a directory");
+        let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
         let before = ready(&minion).await;
         let stays = if primary_is_removed { standby_of(&before) } else { primary_of(&before) };
         of(&masters, stays).tell(cluster.next_master_list(&[stays.0]));

@@ -3,7 +3,7 @@
 use crate::common::{Cluster, ORDINAL};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use saltern_minion::executor::Work;
-use saltern_minion::folder::Folder;
+use saltern_minion::dir::Directory;
 use saltern_minion::supervisor::Supervised;
 use saltern_minion::{Agent, AgentHandle, Config, Executor};
 use saltern_pubsub::disk::SystemDisk;
@@ -33,12 +33,12 @@ async fn until<T>(what: &str, mut wanted: impl FnMut() -> Option<T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), wait).await.unwrap_or_else(|_| panic!("never came: {what}"))
 }
 
-fn folder(root: &Path) -> Folder {
-    Folder::open(Arc::new(SystemDisk), root).expect("opens")
+fn dir(root: &Path) -> Directory {
+    Directory::open(Arc::new(SystemDisk), root).expect("opens")
 }
 
 async fn minion(cluster: &Cluster, config: Config) -> AgentHandle {
-    let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, folder(&config.data_dir)));
+    let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, dir(&config.data_dir)));
     let minion = Agent::start(config, cluster.io(), executor).expect("starts");
     let accepted = Some(KeyStatus::Accepted { ordinal: ORDINAL });
     minion.wait_for(|status| status.subscribed && status.standing == accepted).await.expect("running");
@@ -46,7 +46,7 @@ async fn minion(cluster: &Cluster, config: Config) -> AgentHandle {
 }
 
 fn started(root: &Path, jid: JobId) -> Option<Work> {
-    let bytes = SystemDisk.read(&folder(root).job_started(jid), 1 << 20).ok()??;
+    let bytes = SystemDisk.read(&dir(root).job_started(jid), 1 << 20).ok()??;
     decode(&bytes).ok()
 }
 
@@ -68,7 +68,7 @@ fn work(job: &Job) -> Work {
 async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let minion = minion(&cluster, cluster.config(root.path(), &[1])).await;
     let job = cluster.job("test.sleep", vec![json!(600)]);
     master.offer(&job, &master.identity);
@@ -87,7 +87,7 @@ async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
 async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
     let marks = root.path().join("marks");
     let gate = root.path().join("gate");
@@ -109,7 +109,7 @@ async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
     second.wait_for(|status| status.waiting == 0 && status.running == 0).await.expect("running");
     assert_eq!(std::fs::read_to_string(&marks).expect("read"), "start\n", "started once");
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
-    let left = std::fs::read_dir(root.path().join("jobs")).expect("a folder").count();
+    let left = std::fs::read_dir(root.path().join("jobs")).expect("a directory").count();
     assert_eq!(left, 0, "nothing is left of it");
     second.stop().await;
 }
@@ -117,8 +117,8 @@ async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
 #[tokio::test]
 async fn kill_9_of_its_parent_does_not_end_a_job() {
     let mut cluster = Cluster::new(&[1]);
-    let root = tempfile::tempdir().expect("a folder");
-    let folder = folder(root.path());
+    let root = tempfile::tempdir().expect("a directory");
+    let dir = dir(root.path());
     let job = cluster.job("cmd.run", vec![json!("sleep 0.5; echo done")]);
     // A shell stands for the agent: the supervisor is its child. A background command of a shell reads a file.
     let input = root.path().join("work");
@@ -128,15 +128,15 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
     let work = until("the start", || started(root.path(), job.jid)).await;
     parent.kill().expect("killed with -9");
     parent.wait().expect("reaped");
-    until("the outcome", || folder.outbox().join(job.jid.to_string()).exists().then_some(())).await;
+    until("the outcome", || dir.outbox().join(job.jid.to_string()).exists().then_some(())).await;
     until("the supervisor's end", || is_gone(pid_of(&work)).then_some(())).await;
 }
 
 #[tokio::test]
 async fn a_supervisor_that_comes_late_or_second_does_nothing() {
     let mut cluster = Cluster::new(&[1]);
-    let root = tempfile::tempdir().expect("a folder");
-    let executor = Supervised::new(PROGRAM, folder(root.path()));
+    let root = tempfile::tempdir().expect("a directory");
+    let executor = Supervised::new(PROGRAM, dir(root.path()));
     let marks = root.path().join("marks");
     let supervise = |job: &Job| {
         let mut child = Command::new(PROGRAM)
@@ -165,7 +165,7 @@ async fn a_supervisor_that_comes_late_or_second_does_nothing() {
 async fn kill_job_ends_a_command_with_everything_it_started() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let minion = minion(&cluster, cluster.config(root.path(), &[1])).await;
     let child = root.path().join("child");
     let job = cluster.job("cmd.run", vec![json!(format!("sleep 600 & echo $! > {}; wait", child.display()))]);
@@ -186,7 +186,7 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
     let master = cluster.master(1).await;
     // With its agent alive, and with its agent dead; a command that keeps its environment, and one that does not.
     for (agent_lives, clean_env) in [(true, false), (true, true), (false, false)] {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
         let (children, beats) = (root.path().join("children"), root.path().join("beats"));
         let script = format!(

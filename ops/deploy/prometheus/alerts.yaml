@@ -29,7 +29,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: masters hold different states and no majority tells which is right"
-          description: Change nothing, keep the data folders, and find out with `saltern-master check` which disk is to blame.
+          description: Change nothing, keep the data directories, and find out with `saltern-master check` which disk is to blame.
           runbook: ops/docs/runbook/restore.md
 
       - alert: SalternDiskFull

@@ -222,7 +222,7 @@ tests:
           - exp_labels: { severity: critical, job: saltern }
             exp_annotations:
               summary: "saltern: masters hold different states and no majority tells which is right"
-              description: Change nothing, keep the data folders, and find out with `saltern-master check` which disk is to blame.
+              description: Change nothing, keep the data directories, and find out with `saltern-master check` which disk is to blame.
               runbook: ops/docs/runbook/restore.md
       - eval_time: 20m
         alertname: SalternBackupFailed

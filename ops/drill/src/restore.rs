@@ -1,6 +1,6 @@
 //! A backup, proven: taken from the cluster, restored into an empty one on this machine, compared, and thrown away.
 //!
-//! The scratch cluster is one master on an address of loopback, in a temporary folder. It is restored for practice, without the
+//! The scratch cluster is one master on an address of loopback, in a temporary directory. It is restored for practice, without the
 //! root key: its CA is its own, so that no minion would follow it.
 
 use crate::clients::within;
@@ -54,14 +54,14 @@ impl Content {
 /// Makes the backup and proves it. An error says why it could not be tried.
 pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
     let began = watcher.now();
-    let folder = tempfile::Builder::new().prefix("saltern-scratch-").tempdir().map_err(|error| error.to_string())?;
+    let dir = tempfile::Builder::new().prefix("saltern-scratch-").tempdir().map_err(|error| error.to_string())?;
     let before = Content::of(&mut watcher.clients.any()).await?;
-    let archive = folder.path().join("archive");
+    let archive = dir.path().join("archive");
     let bytes = download(&mut watcher.clients.any(), &archive).await?;
     watcher.say(format!("the backup has {bytes} bytes")).await;
     let after = Content::of(&mut watcher.clients.any()).await?;
 
-    let plan = Plan { masters: 1, folder: folder.path().join("scratch"), ..Plan::default() };
+    let plan = Plan { masters: 1, dir: dir.path().join("scratch"), ..Plan::default() };
     let mut fleet = Fleet::lay_out(plan).map_err(|error| error.to_string())?;
     let words = [
         "restore".into(),

@@ -110,7 +110,7 @@ impl SwarmArgs {
         let plan = Plan {
             count: self.count,
             workers,
-            folder: self.data_dir.clone(),
+            dir: self.data_dir.clone(),
             prefix: self.prefix.clone(),
             per_second: self.per_second,
             every: Duration::from_secs_f64(self.every),

@@ -17,7 +17,7 @@
 //! ([`call_scheduler`]).
 //!
 //! **Invariants.** A minion of a swarm keeps key, journal and outbox over restarts of the swarm; a second swarm in the same
-//! folder is refused. A worker that ends by itself ends the swarm with an error: figures never describe half of it.
+//! directory is refused. A worker that ends by itself ends the swarm with an error: figures never describe half of it.
 //!
 //! **Caveats.** All minions come from one address, so masters have to allow one address that many connections
 //! (`connections_per_address_max`). Workers take processor time from masters on the same machine: figures of both together are a
@@ -61,8 +61,8 @@ pub struct Plan {
     pub count: usize,
     /// Processes that run them.
     pub workers: usize,
-    /// Where their files are kept, one folder a worker.
-    pub folder: PathBuf,
+    /// Where their files are kept, one directory a worker.
+    pub dir: PathBuf,
     /// How their ids begin; a number follows, from 1.
     pub prefix: String,
     /// How many are started a second.
@@ -71,9 +71,9 @@ pub struct Plan {
     pub every: Duration,
     /// Whether each minion's changes are told.
     pub events: bool,
-    /// Where each minion has a root folder under its id, if they run states.
+    /// Where each minion has a root directory under its id, if they run states.
     pub roots: Option<PathBuf>,
-    /// What all of them are configured with. Id and data folder are each one's own.
+    /// What all of them are configured with. Id and data directory are each one's own.
     pub config: Config,
 }
 
@@ -82,7 +82,7 @@ pub struct Plan {
 pub enum PlanError {
     /// That many cannot be.
     #[error(
-        "--count {0}: a swarm has 1 to {MINIONS_MAX} minions; start a second one with a folder and a prefix of its own"
+        "--count {0}: a swarm has 1 to {MINIONS_MAX} minions; start a second one with a directory and a prefix of its own"
     )]
     Count(usize),
     /// The number of workers is out of range.
@@ -142,9 +142,9 @@ impl Plan {
         until(number)..until(number + 1)
     }
 
-    /// The folder of worker `number`.
-    pub fn folder_of(&self, number: usize) -> PathBuf {
-        self.folder.join(format!("worker-{}", number + 1))
+    /// The directory of worker `number`.
+    pub fn dir_of(&self, number: usize) -> PathBuf {
+        self.dir.join(format!("worker-{}", number + 1))
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
         Plan {
             count,
             workers,
-            folder: "/f".into(),
+            dir: "/f".into(),
             prefix: "web".into(),
             per_second: 500,
             every: Duration::from_secs(1),

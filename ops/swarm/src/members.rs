@@ -9,7 +9,7 @@ use crate::work::{Harmless, Tally};
 use futures::FutureExt;
 use saltern_minion::agent::{Agent, AgentHandle, StartError};
 use saltern_minion::config::Config;
-use saltern_minion::folder::Folder;
+use saltern_minion::dir::Directory;
 use saltern_wire::io::{Disk, Io};
 use saltern_wire::{Map, MinionId};
 use serde_json::json;
@@ -188,7 +188,7 @@ fn start(
     // How long connecting itself may take is for the transport to say.
     let config = Config { data_dir: id.as_str().into(), id, dial_timeout: LINE_MAX, ..shared.config.clone() };
     let disk: Arc<dyn Disk> = shared.io.disk.clone();
-    let outbox = Folder::at(disk.clone(), &config.data_dir).outbox();
+    let outbox = Directory::at(disk.clone(), &config.data_dir).outbox();
     let (tally, call_scheduler) = (shared.tally.clone(), shared.call_scheduler.clone());
     let (started, relay) = watch::channel(None);
     let rooted = shared.roots.as_ref().map(|roots| Rooted { root: roots.join(config.id.as_str()), relay });

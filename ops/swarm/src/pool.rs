@@ -7,7 +7,7 @@
 //!
 //! **Invariants.** A change is reported as done after the log that holds it was synced. A change made during
 //! a sync joins the next one, so N minions that write at one time pay for two syncs and not for N. What a crash tore at the
-//! end was never reported and is cut off; damage anywhere else is an error, because a swarm's folder holds nothing that
+//! end was never reported and is cut off; damage anywhere else is an error, because a swarm's directory holds nothing that
 //! cannot be made anew. After a failed write the file's content is unknown: the whole is written anew before anything else.
 //!
 //! **It refuses** large files: everything stands in memory as well.
@@ -95,7 +95,7 @@ impl Pool {
         let at = |error: Error| Error::new(error.kind(), format!("{}: {error}", path.display()));
         let mut log = open_for_append(&path).map_err(at)?;
         flock(&log, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
-            Error::other(format!("{}: another swarm works on this folder; give this one its own", path.display()))
+            Error::other(format!("{}: another swarm works on this directory; give this one its own", path.display()))
         })?;
         let mut bytes = Vec::new();
         log.read_to_end(&mut bytes).map_err(at)?;
@@ -115,7 +115,7 @@ impl Pool {
         if good < bytes.len() {
             if has_record(&bytes[good + 1..]) {
                 let text = format!(
-                    "{}: damaged at byte {good}; move the folder away and let the swarm enrol anew",
+                    "{}: damaged at byte {good}; move the directory away and let the swarm enrol anew",
                     path.display()
                 );
                 return Err(Error::new(ErrorKind::InvalidData, text));
@@ -123,7 +123,7 @@ impl Pool {
             log.set_len(good as u64).and_then(|()| log.sync_all()).map_err(at)?;
         }
         (state.log, state.log_bytes) = (Some(log), good as u64);
-        sync_folder_of(&path)?;
+        sync_dir_of(&path)?;
         Ok(Self { path, state: Mutex::new(state), synced: Condvar::new() })
     }
 
@@ -208,7 +208,7 @@ impl Pool {
                 log.write_all(bytes)?;
                 log.sync_all()?;
                 std::fs::rename(&temporary, &self.path)?;
-                sync_folder_of(&self.path)?;
+                sync_dir_of(&self.path)?;
                 Ok(log)
             }
         }
@@ -275,9 +275,9 @@ fn open_for_append(path: &Path) -> Result<File> {
     OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)
 }
 
-fn sync_folder_of(path: &Path) -> Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder).and_then(|folder| folder.sync_all())
+fn sync_dir_of(path: &Path) -> Result<()> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(dir).and_then(|dir| dir.sync_all())
 }
 
 fn record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
@@ -353,15 +353,15 @@ impl Disk for Pool {
         self.change(REMOVE, path, &[])
     }
 
-    fn list(&self, folder: &Path) -> Result<Vec<String>> {
+    fn list(&self, dir: &Path) -> Result<Vec<String>> {
         let state = self.state.lock();
-        let below = state.files.range(folder.to_path_buf()..).map(|(path, _)| path);
-        let below = below.take_while(|path| path.starts_with(folder));
-        let inside = below.filter(|path| path.parent() == Some(folder));
+        let below = state.files.range(dir.to_path_buf()..).map(|(path, _)| path);
+        let below = below.take_while(|path| path.starts_with(dir));
+        let inside = below.filter(|path| path.parent() == Some(dir));
         Ok(inside.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect())
     }
 
-    fn make_folder(&self, _: &Path) -> Result<()> {
+    fn make_dir(&self, _: &Path) -> Result<()> {
         Ok(())
     }
 }
@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn what_was_done_is_there_after_a_restart() {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let log = home.path().join("pool");
         let pool = Pool::open(&log).expect("opens");
         pool.replace(Path::new("web-1/born"), b"one").expect("written");
@@ -387,7 +387,7 @@ mod tests {
         pool.replace(Path::new("web-1/outbox/1"), b"x").expect("written");
         pool.replace(Path::new("web-10/outbox/3"), b"x").expect("written");
         pool.remove(Path::new("web-1/outbox/2")).expect("removed");
-        assert!(Pool::open(&log).is_err(), "two swarms in one folder");
+        assert!(Pool::open(&log).is_err(), "two swarms in one directory");
         drop(pool);
         let pool = Pool::open(&log).expect("opens");
         assert_eq!(there(&pool, "web-1/born").as_deref(), Some(b"two".as_slice()));
@@ -398,7 +398,7 @@ mod tests {
 
     #[test]
     fn a_crash_at_any_byte_loses_the_torn_change_only() {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let log = home.path().join("pool");
         let pool = Pool::open(&log).expect("opens");
         pool.replace(Path::new("a"), b"kept").expect("written");
@@ -424,7 +424,7 @@ mod tests {
 
     #[test]
     fn the_log_is_shortened_and_keeps_everything() {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let log = home.path().join("pool");
         let pool = Pool::open(&log).expect("opens");
         let large = vec![7; 1 << 20];
@@ -444,7 +444,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn many_who_write_at_once_share_syncs() {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let log = home.path().join("pool");
         let pool = Arc::new(Pool::open(&log).expect("opens"));
         let mut writers = tokio::task::JoinSet::new();

@@ -1,6 +1,6 @@
-//! State runs of a swarm's minions: the real engine, on a thread, below a root folder of each minion's own.
+//! State runs of a swarm's minions: the real engine, on a thread, below a root directory of each minion's own.
 //!
-//! **Caveat.** Files go below that folder, but programs are not confined to it: `cmd.run` and `pkg.installed` act on this machine.
+//! **Caveat.** Files go below that directory, but programs are not confined to it: `cmd.run` and `pkg.installed` act on this machine.
 
 use saltern_minion::executor::Work;
 use saltern_minion::modules::{self, Context, FunctionError};
@@ -18,7 +18,7 @@ static RUNS: Semaphore = Semaphore::const_new(24);
 /// What stands for the host of one minion.
 #[derive(Clone)]
 pub struct Rooted {
-    /// Its root folder.
+    /// Its root directory.
     pub root: PathBuf,
     /// The way to its agent, once that has started.
     pub relay: watch::Receiver<Option<Relay>>,

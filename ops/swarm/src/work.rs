@@ -128,7 +128,7 @@ pub struct Harmless {
 }
 
 impl Harmless {
-    /// For the minion `minion`, whose outcomes go to the folder `outbox` on `disk` and whose host has `facts`.
+    /// For the minion `minion`, whose outcomes go to the directory `outbox` on `disk` and whose host has `facts`.
     pub fn new(
         disk: Arc<dyn Disk>,
         outbox: PathBuf,

@@ -86,9 +86,9 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     memo::turn_on(SIGNATURES_MAX);
     let ids = plan.minions_of(number).map(|minion| MinionId::new(format!("{}-{minion}", plan.prefix)));
     let ids = ids.collect::<Result<Vec<MinionId>, _>>()?;
-    let folder = plan.folder_of(number);
-    std::fs::create_dir_all(&folder)?;
-    let pool = Arc::new(Pool::open(folder.join("pool"))?);
+    let dir = plan.dir_of(number);
+    std::fs::create_dir_all(&dir)?;
+    let pool = Arc::new(Pool::open(dir.join("pool"))?);
     let clock = Arc::new(SystemClock::new());
     let io = Io {
         transport: Arc::new(ZmqTransport::new(ConnectionLimits::default())?),

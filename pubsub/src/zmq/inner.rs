@@ -1,4 +1,4 @@
-//! The private side: unix sockets in a folder of our own, on which the zeromq sockets are bound and to which only the ZMTP proxy
+//! The private side: unix sockets in a directory of our own, on which the zeromq sockets are bound and to which only the ZMTP proxy
 //! connects.
 
 use super::frame::READY_BYTES_MAX;
@@ -14,32 +14,32 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::net::UnixStream;
 
-/// A unix socket's path has 107 bytes at most; the folder leaves room for a number.
-const FOLDER_BYTES_MAX: usize = 90;
+/// A unix socket's path has 107 bytes at most; the directory leaves room for a number.
+const DIR_BYTES_MAX: usize = 90;
 
 /// Where Linux keeps files in memory.
 const IN_MEMORY: &str = "/dev/shm";
 
-/// How every folder's name begins.
+/// How every directory's name begins.
 const PREFIX: &str = "saltern-gate-";
 
-/// The file in a folder that its process holds locked for as long as it lives.
+/// The file in a directory that its process holds locked for as long as it lives.
 const LOCK: &str = "lock";
 
-/// The private folder of one transport. Removed when dropped; that of a process that was killed, by the next that starts.
+/// The private directory of one transport. Removed when dropped; that of a process that was killed, by the next that starts.
 #[derive(Debug)]
-pub(super) struct PrivateFolder {
-    folder: tempfile::TempDir,
+pub(super) struct PrivateDirectory {
+    dir: tempfile::TempDir,
     _lock: File,
     next: AtomicU64,
 }
 
-impl PrivateFolder {
+impl PrivateDirectory {
     /// Makes it, mode 0700: in memory where the system has a place for that; else in the place for temporary files, or in `/tmp` where
     /// that has too long a name.
     pub(super) fn make() -> std::io::Result<Self> {
         let mut place = std::env::temp_dir();
-        if place.as_os_str().len() + PREFIX.len() + "/123456".len() > FOLDER_BYTES_MAX {
+        if place.as_os_str().len() + PREFIX.len() + "/123456".len() > DIR_BYTES_MAX {
             place = PathBuf::from("/tmp");
         }
         Self::make_in(Path::new(IN_MEMORY)).or_else(|_| Self::make_in(&place))
@@ -49,20 +49,20 @@ impl PrivateFolder {
         remove_stale(place);
         loop {
             let own = std::fs::Permissions::from_mode(0o700);
-            let folder = tempfile::Builder::new().prefix(PREFIX).permissions(own).tempdir_in(place)?;
-            let path = folder.path().join(LOCK);
+            let dir = tempfile::Builder::new().prefix(PREFIX).permissions(own).tempdir_in(place)?;
+            let path = dir.path().join(LOCK);
             let lock = File::create_new(&path)?;
             flock(&lock, FlockOperation::LockExclusive)?;
             // Another process that cleaned up may have taken it for stale before it was locked.
             if path.exists() {
-                return Ok(Self { folder, _lock: lock, next: AtomicU64::new(0) });
+                return Ok(Self { dir, _lock: lock, next: AtomicU64::new(0) });
             }
         }
     }
 
     /// A new listening socket and its path.
     pub(super) fn listen(&self) -> std::io::Result<(UnixListener, PathBuf)> {
-        let path = self.folder.path().join(self.next.fetch_add(1, Relaxed).to_string());
+        let path = self.dir.path().join(self.next.fetch_add(1, Relaxed).to_string());
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.bind(&SockAddr::unix(&path)?)?;
         // The ZMTP proxy comes once.
@@ -72,7 +72,7 @@ impl PrivateFolder {
     }
 }
 
-/// Removes the folders of processes that died without cleaning up: ours, and with a lock that no process holds. What cannot be
+/// Removes the directories of processes that died without cleaning up: ours, and with a lock that no process holds. What cannot be
 /// removed is left; the next start tries again.
 fn remove_stale(place: &Path) {
     let Ok(entries) = std::fs::read_dir(place) else { return };
@@ -80,12 +80,12 @@ fn remove_stale(place: &Path) {
         let path = entry.path();
         let own = entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == getuid().as_raw());
         let lock = own.then(|| File::open(path.join(LOCK)));
-        // A folder without a lock is just being made.
+        // A directory without a lock is just being made.
         if let Some(Ok(lock)) = lock
             && flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok()
             && std::fs::remove_dir_all(&path).is_ok()
         {
-            tracing::info!(folder = %path.display(), "removed the private sockets of a process that is gone");
+            tracing::info!(dir = %path.display(), "removed the private sockets of a process that is gone");
         }
     }
 }
@@ -112,7 +112,7 @@ pub(super) async fn enter(
 mod tests {
     use super::*;
 
-    /// Makes a folder as a process that was killed leaves it: its lock is free.
+    /// Makes a directory as a process that was killed leaves it: its lock is free.
     fn stale(place: &Path, name: &str) -> PathBuf {
         let path = place.join(name);
         std::fs::create_dir(&path).expect("new");
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn what_a_killed_process_left_is_removed_and_what_is_in_use_is_not() {
-        let place = tempfile::tempdir().expect("a folder");
+        let place = tempfile::tempdir().expect("a directory");
         let dead = stale(place.path(), "saltern-gate-dead01");
         let foreign = stale(place.path(), "another-program");
         let used = stale(place.path(), "saltern-gate-used01");
@@ -139,12 +139,12 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_goes_with_its_transport_and_survives_a_cleaning() {
-        let folder = PrivateFolder::make().expect("a folder");
-        let path = folder.folder.path().to_path_buf();
-        let other = PrivateFolder::make().expect("another one");
-        assert!(path.exists(), "the second start leaves the first one's folder");
-        drop((folder, other));
+    fn a_directory_goes_with_its_transport_and_survives_a_cleaning() {
+        let dir = PrivateDirectory::make().expect("a directory");
+        let path = dir.dir.path().to_path_buf();
+        let other = PrivateDirectory::make().expect("another one");
+        assert!(path.exists(), "the second start leaves the first one's directory");
+        drop((dir, other));
         assert!(!path.exists());
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! `limiter.rs` limits connections, `violation.rs` records which peers were refused or cut, `stream.rs` and `frame.rs` are ZMTP.
 //!
-//! **Invariants.** `zeromq` is named in this folder only. One TCP connection is one link or one subscription; nothing
+//! **Invariants.** `zeromq` is named in this directory only. One TCP connection is one link or one subscription; nothing
 //! reconnects. Every queue between two ends is bounded in bytes. The fan-out runs on a thread of its own.
 //!
 //! **Caveats.** One more copy of a session's bytes each way. A connection costs one descriptor, because all of a port, or of a minion,
@@ -43,28 +43,28 @@ pub use limits::{ConnectionLimits, raise_descriptor_limit};
 pub use needs::{Needs, Room, Shortage};
 pub use violation::{ProxyCounters, News, OFFENDERS_MAX, Violation, Violations};
 
-use inner::PrivateFolder;
+use inner::PrivateDirectory;
 use saltern_wire::io::{Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport, TransportError};
 use shared::Sockets;
 use std::sync::Arc;
 use violation::ViolationLog;
 
-/// The transport over ZeroMQ. Cheap to clone; clones share their folder of private sockets and their counters.
+/// The transport over ZeroMQ. Cheap to clone; clones share their directory of private sockets and their counters.
 #[derive(Clone)]
 pub struct ZmqTransport {
     limits: ConnectionLimits,
     violation_log: ViolationLog,
-    folder: Arc<PrivateFolder>,
+    dir: Arc<PrivateDirectory>,
     sockets: Arc<Sockets>,
 }
 
 impl ZmqTransport {
-    /// A transport whose ZMTP proxy has `limits`. Fails if no private folder can be made in the system's place for temporary files.
+    /// A transport whose ZMTP proxy has `limits`. Fails if no private directory can be made in the system's place for temporary files.
     pub fn new(limits: ConnectionLimits) -> std::io::Result<Self> {
         limits.congestion.probe();
-        let folder = Arc::new(PrivateFolder::make()?);
-        let sockets = Arc::new(Sockets::new(folder.clone()));
-        Ok(Self { limits, violation_log: ViolationLog::default(), folder, sockets })
+        let dir = Arc::new(PrivateDirectory::make()?);
+        let sockets = Arc::new(Sockets::new(dir.clone()));
+        Ok(Self { limits, violation_log: ViolationLog::default(), dir, sockets })
     }
 
     /// What the ZMTP proxy did, by reason.
@@ -85,7 +85,7 @@ impl Transport for ZmqTransport {
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
-        request::listen(bind, self.limits.clone(), self.violation_log.clone(), self.folder.clone()).await
+        request::listen(bind, self.limits.clone(), self.violation_log.clone(), self.dir.clone()).await
     }
 
     async fn subscribe(
@@ -97,7 +97,7 @@ impl Transport for ZmqTransport {
     }
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
-        publish::fanout(bind, self.limits.clone(), self.violation_log.clone(), self.folder.clone()).await
+        publish::fanout(bind, self.limits.clone(), self.violation_log.clone(), self.dir.clone()).await
     }
 
     fn congestion_refusal(&self) -> Option<String> {

@@ -13,7 +13,7 @@
 //! between PUB and the PUB reader, which always reads: so PUB's own queue stays short, and a peer that does not drain fills only its
 //! own queue and is cut at that queue's bound.
 
-use super::inner::PrivateFolder;
+use super::inner::PrivateDirectory;
 use super::limiter::ConnectionLimiter;
 use super::limits::ConnectionLimits;
 use super::pub_reader::{self, Subscribers};
@@ -192,12 +192,12 @@ pub(super) async fn fanout(
     bind: &Address,
     limits: ConnectionLimits,
     violation_log: ViolationLog,
-    folder: Arc<PrivateFolder>,
+    dir: Arc<PrivateDirectory>,
 ) -> Result<Arc<dyn Fanout>, TransportError> {
     let refuse = |source| TransportError::Address { address: bind.clone(), source };
     let (port, address) = proxy::bind(bind).await?;
     let listener = port.try_clone().map_err(refuse)?;
-    let (private, publisher) = folder.listen().map_err(refuse)?;
+    let (private, publisher) = dir.listen().map_err(refuse)?;
     let hub = Arc::new(Hub {
         limits,
         violation_log,
@@ -217,7 +217,7 @@ pub(super) async fn fanout(
     let (started, starting) = oneshot::channel();
     let stage = Stage { hub: hub.clone(), listener, private, frames, stop: stop.clone() };
     let thread = std::thread::Builder::new().name("saltern-fanout".into()).spawn(move || {
-        let _folder = folder;
+        let _dir = dir;
         runtime.block_on(stage.run(started));
     });
     let thread = Some(thread.map_err(refuse)?);

@@ -5,7 +5,7 @@
 
 use super::frame::READY_BYTES_MAX;
 use super::proxy;
-use super::inner::{self, PrivateFolder};
+use super::inner::{self, PrivateDirectory};
 use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::ConnectionLimits;
 use super::mux::{Mux, Number, own};
@@ -41,7 +41,7 @@ fn number(frame: &[u8]) -> Option<Number> {
 /// What the ZMTP proxy of one port needs for each connection.
 struct Entrance {
     /// Kept for as long as the ROUTER is bound in it.
-    _folder: Arc<PrivateFolder>,
+    _dir: Arc<PrivateDirectory>,
     mux: Mux,
     limits: ConnectionLimits,
     violation_log: ViolationLog,
@@ -122,12 +122,12 @@ pub(super) async fn listen(
     bind: &Address,
     limits: ConnectionLimits,
     violation_log: ViolationLog,
-    folder: Arc<PrivateFolder>,
+    dir: Arc<PrivateDirectory>,
 ) -> Result<Box<dyn Listener>, TransportError> {
     let refuse = |source| TransportError::Address { address: bind.clone(), source };
     let (port, address) = proxy::bind(bind).await?;
     let listener = TcpListener::from_std(port.try_clone().map_err(refuse)?).map_err(refuse)?;
-    let (private, router) = folder.listen().map_err(refuse)?;
+    let (private, router) = dir.listen().map_err(refuse)?;
     let mut socket = RouterSocket::new();
     socket.bind_listener(private).await.map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
     // It ends with the ROUTER, which ends with its last link.
@@ -138,7 +138,7 @@ pub(super) async fn listen(
     let (accepted, links) = mpsc::channel(limits.connections_max.clamp(1, 1 << 16));
     let limiter = ConnectionLimiter::new(limits.clone(), violation_log.clone(), address.port());
     let entrance = Arc::new(Entrance {
-        _folder: folder,
+        _dir: dir,
         mux,
         limits,
         violation_log,

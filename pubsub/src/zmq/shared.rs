@@ -7,7 +7,7 @@
 //! that broke ends its connections; the next one gets a new socket. What waits for a connection is bounded by its own window.
 
 use super::frame::{READY_BYTES_MAX, control};
-use super::inner::{self, PrivateFolder};
+use super::inner::{self, PrivateDirectory};
 use super::mux::{Mux, Number, own};
 use super::relay::{CLOSED, OPENED};
 use super::stream::{FrameReader, write_all};
@@ -147,25 +147,25 @@ type LazySocket<S> = Mutex<Option<Opening<S>>>;
 
 /// The sockets of one transport.
 pub(super) struct Sockets {
-    folder: Arc<PrivateFolder>,
+    dir: Arc<PrivateDirectory>,
     dealer: LazySocket<Dealer>,
     subscriber: LazySocket<()>,
 }
 
 impl Sockets {
-    /// None yet; they will be bound in `folder`.
-    pub(super) fn new(folder: Arc<PrivateFolder>) -> Self {
-        Self { folder, dealer: LazySocket::default(), subscriber: LazySocket::default() }
+    /// None yet; they will be bound in `dir`.
+    pub(super) fn new(dir: Arc<PrivateDirectory>) -> Self {
+        Self { dir, dealer: LazySocket::default(), subscriber: LazySocket::default() }
     }
 
     /// The DEALER.
     pub(super) async fn dealer(&self) -> Result<Arc<Shared<Dealer>>, String> {
-        get_or_open(&self.dealer, || open_dealer(self.folder.clone())).await
+        get_or_open(&self.dealer, || open_dealer(self.dir.clone())).await
     }
 
     /// The SUB.
     pub(super) async fn subscriber(&self) -> Result<Arc<Shared<()>>, String> {
-        get_or_open(&self.subscriber, || open_subscriber(self.folder.clone())).await
+        get_or_open(&self.subscriber, || open_subscriber(self.dir.clone())).await
     }
 }
 
@@ -187,8 +187,8 @@ where
     }
 }
 
-async fn open_dealer(folder: Arc<PrivateFolder>) -> std::io::Result<Arc<Shared<Dealer>>> {
-    let (private, path) = folder.listen()?;
+async fn open_dealer(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shared<Dealer>>> {
+    let (private, path) = dir.listen()?;
     let mut socket = DealerSocket::new();
     socket.bind_listener(private).await.map_err(Error::other)?;
     let (stream, ahead) = inner::enter(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
@@ -202,8 +202,8 @@ async fn open_dealer(folder: Arc<PrivateFolder>) -> std::io::Result<Arc<Shared<D
     Ok(Shared::new(mux, dealer, receiver))
 }
 
-async fn open_subscriber(folder: Arc<PrivateFolder>) -> std::io::Result<Arc<Shared<()>>> {
-    let (private, path) = folder.listen()?;
+async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shared<()>>> {
+    let (private, path) = dir.listen()?;
     let mut socket = SubSocket::new();
     socket.subscribe("").await.map_err(Error::other)?;
     socket.bind_listener(private).await.map_err(Error::other)?;
@@ -230,7 +230,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_connection_gets_its_own_messages_until_its_end() {
-        let sockets = Sockets::new(Arc::new(PrivateFolder::make().expect("a folder")));
+        let sockets = Sockets::new(Arc::new(PrivateDirectory::make().expect("a directory")));
         let socket = sockets.subscriber().await.expect("a socket");
         assert!(Arc::ptr_eq(&socket, &sockets.subscriber().await.expect("the same")));
         let ((one, mut first), (other, mut second)) = (socket.connection(), socket.connection());
@@ -247,7 +247,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_socket_that_is_over_ends_its_connections_and_gives_way_to_a_new_one() {
-        let sockets = Sockets::new(Arc::new(PrivateFolder::make().expect("a folder")));
+        let sockets = Sockets::new(Arc::new(PrivateDirectory::make().expect("a directory")));
         let socket = sockets.dealer().await.expect("a socket");
         let (_, mut queue) = socket.connection();
         socket.mux.over().cancel();

@@ -29,7 +29,7 @@ pub fn quick() -> ConnectionLimits {
 }
 
 pub fn zmq(limits: ConnectionLimits) -> ZmqTransport {
-    ZmqTransport::new(limits).expect("a private folder")
+    ZmqTransport::new(limits).expect("a private directory")
 }
 
 /// Any free port.

@@ -22,7 +22,7 @@ pub struct AgentReport {
     /// Numbers of other agents under its key that masters told it of, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<u64>,
-    /// What is wrong with its data folder, as a sentence.
+    /// What is wrong with its data directory, as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
     /// Why its kernel refuses the configured `tcp_congestion`, if it does.

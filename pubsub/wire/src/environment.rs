@@ -62,7 +62,7 @@ pub struct FileRevision {
 pub struct Source {
     /// How they arrive.
     pub kind: SourceKind,
-    /// The branch, folder or remote.
+    /// The branch, directory or remote.
     pub name: String,
     /// Its place in the overlay: lower ranks win.
     pub rank: u32,
@@ -70,7 +70,7 @@ pub struct Source {
     pub layer: ObjectId,
     /// The commit of the operator's own repository, if it has one.
     pub commit: Option<ObjectId>,
-    /// The name of the master that watches it, if it is a watched folder.
+    /// The name of the master that watches it, if it is a watched directory.
     pub master: Option<String>,
 }
 
@@ -81,7 +81,8 @@ pub enum SourceKind {
     /// By `git push`.
     Push,
     /// By `saltern files push`.
-    Folder,
+    #[serde(alias = "folder")]
+    Directory,
     /// From `file_roots` or `pillar_roots`.
     Roots,
     /// From `gitfs_remotes` or `git_pillar`.
@@ -93,7 +94,7 @@ impl SourceKind {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Push => "push",
-            Self::Folder => "folder",
+            Self::Directory => "directory",
             Self::Roots => "roots",
             Self::Remote => "remote",
         }
@@ -162,7 +163,7 @@ pub struct FilesStatus {
     /// What keeps it from having them, if it knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// What keeps it from following its folders and remotes, each with a remedy.
+    /// What keeps it from following its directories and remotes, each with a remedy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
 }

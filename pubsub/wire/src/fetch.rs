@@ -1,7 +1,7 @@
 //! Which revisions a job uses, and how a minion reads their files over its session.
 //!
 //! **Invariants.** A minion asks by revision and path, and checks what it gets by object id. It cannot ask by id: a repository also
-//! holds what no revision serves, such as history and the folders beside a remote's `root`. A master keeps nothing about a
+//! holds what no revision serves, such as history and the directories beside a remote's `root`. A master keeps nothing about a
 //! transfer, so any other one can continue it.
 
 use crate::Value;
@@ -72,14 +72,14 @@ pub enum ObjectName {
     Root,
     /// The list of modes.
     Modes,
-    /// A file or folder; the empty path is the topmost folder.
+    /// A file or directory; the empty path is the topmost directory.
     Path(String),
 }
 
 /// A part of a file that a minion sends to its master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Push {
-    /// Where it is kept, below the minion's own folder.
+    /// Where it is kept, below the minion's own directory.
     pub path: String,
     /// The id of the whole content as a blob: parts of two files never mix.
     pub id: ObjectId,

@@ -50,7 +50,7 @@ pub fn draw<const N: usize>(entropy: &dyn Entropy) -> [u8; N] {
 pub trait Disk: Send + Sync + 'static {
     /// The file's bytes, `None` if it does not exist; an error if it is longer than `bytes_max`.
     fn read(&self, path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>>>;
-    /// Puts `bytes` in place of the file: temporary name, fsync, rename, fsync of the folder. Mode 0600.
+    /// Puts `bytes` in place of the file: temporary name, fsync, rename, fsync of the directory. Mode 0600.
     fn replace(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()>;
     /// As [`Disk::replace`], and calls `before_rename` once `bytes` are synced under their temporary name, where there is
     /// such a moment, or else before everything. Its error leaves the file as it was.
@@ -63,14 +63,14 @@ pub trait Disk: Send + Sync + 'static {
         before_rename()?;
         self.replace(path, bytes)
     }
-    /// Appends `bytes` to the file, creating it if need be, and returns after fdatasync (and, on creation, the folder's).
+    /// Appends `bytes` to the file, creating it if need be, and returns after fdatasync (and, on creation, the directory's).
     fn append(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()>;
-    /// Removes the file if it exists and fsyncs its folder.
+    /// Removes the file if it exists and fsyncs its directory.
     fn remove(&self, path: &Path) -> std::io::Result<()>;
-    /// Names of the files in a folder, sorted; empty if the folder does not exist.
-    fn list(&self, folder: &Path) -> std::io::Result<Vec<String>>;
-    /// Makes a folder and its parents, mode 0700.
-    fn make_folder(&self, folder: &Path) -> std::io::Result<()>;
+    /// Names of the files in a directory, sorted; empty if the directory does not exist.
+    fn list(&self, dir: &Path) -> std::io::Result<Vec<String>>;
+    /// Makes a directory and its parents, mode 0700.
+    fn make_dir(&self, dir: &Path) -> std::io::Result<()>;
 }
 
 /// `host:port`, the host a name or an address, IPv6 in brackets.

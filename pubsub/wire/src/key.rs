@@ -12,7 +12,7 @@ pub const CLONED: &str = "cloned: two machines worked under its key, and its job
 /// What operators do about a cloned minion.
 pub fn remedy_for_clone(minion: &MinionId) -> String {
     format!(
-        "stop the minion on the copy and remove its data folder; then `saltern key accept --fingerprint` with what \
+        "stop the minion on the copy and remove its data directory; then `saltern key accept --fingerprint` with what \
          `saltern key show {minion}` prints"
     )
 }

@@ -102,7 +102,7 @@ pub const DENIED_KEYS_PER_ID_MAX: usize = 4;
 /// Most jobs that may be open at one time.
 pub const OPEN_JOBS_MAX: u32 = 10_000;
 
-/// Most files of a revision, and most folders: masters and minions list them in memory.
+/// Most files of a revision, and most directories: masters and minions list them in memory.
 pub const TREE_FILES_MAX: usize = 100_000;
 
 /// Largest file of a revision, in bytes.
@@ -114,13 +114,13 @@ pub const TREE_BYTES_MAX: u64 = 10 << 30;
 /// Size of a master's repository, in bytes, from which it takes no more pushes.
 pub const REPOSITORY_BYTES_MAX: u64 = 20 << 30;
 
-/// Largest git object that is read into memory, in bytes: one folder with the most files and the longest names fits.
+/// Largest git object that is read into memory, in bytes: one directory with the most files and the longest names fits.
 pub const OBJECT_BYTES_MAX: u64 = 32 << 20;
 
 /// Most names along a path in a revision: walks of trees recurse.
 pub const TREE_DEPTH_MAX: usize = 64;
 
-/// Longest path in a revision, in bytes. It leaves room for a cache folder before it within Linux's 4,096.
+/// Longest path in a revision, in bytes. It leaves room for a cache directory before it within Linux's 4,096.
 pub const PATH_BYTES_MAX: usize = 1024;
 
 /// Longest name of a file, in bytes, as on Linux.

@@ -78,7 +78,7 @@ impl Encoded for ToMaster {
 pub struct Attach {
     /// The minion's program version.
     pub version: String,
-    /// Drawn when the minion's data folder was made: a reinstalled minion has another one.
+    /// Drawn when the minion's data directory was made: a reinstalled minion has another one.
     pub incarnation: u64,
     /// The (generation, version) of the newest master list it holds, if any.
     #[serde(rename = "directory")]

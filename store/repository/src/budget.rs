@@ -33,7 +33,7 @@ const MODES_BYTES_MAX: usize = TREE_PATHS_BYTES_MAX + 6 * TREE_FILES_MAX;
 #[derive(Default)]
 pub(crate) struct Budget {
     files: usize,
-    folders: usize,
+    dirs: usize,
     path_bytes: usize,
     content_bytes: u64,
     read_bytes: usize,
@@ -75,10 +75,10 @@ impl Budget {
     }
 
     /// Charges the file or directory at `path`.
-    pub(crate) fn count(&mut self, path: &str, is_folder: bool) -> Result<(), RepositoryError> {
+    pub(crate) fn count(&mut self, path: &str, is_dir: bool) -> Result<(), RepositoryError> {
         self.step()?;
 
-        let (count, what) = if is_folder { (&mut self.folders, "folders") } else { (&mut self.files, "files") };
+        let (count, what) = if is_dir { (&mut self.dirs, "directories") } else { (&mut self.files, "files") };
         *count += 1;
         if *count > TREE_FILES_MAX {
             return too_many(what);

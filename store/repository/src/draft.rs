@@ -17,8 +17,8 @@ impl Draft {
         Ok(id)
     }
 
-    pub(crate) fn folder(&mut self, tree: &Tree) -> Result<Entry, RepositoryError> {
-        Ok(Entry { kind: EntryKind::Folder, id: self.add(tree.to_object())? })
+    pub(crate) fn dir(&mut self, tree: &Tree) -> Result<Entry, RepositoryError> {
+        Ok(Entry { kind: EntryKind::Directory, id: self.add(tree.to_object())? })
     }
 
     /// The commit of a layer or a revision.

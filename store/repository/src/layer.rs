@@ -16,7 +16,7 @@ const SIZES_AT_ONCE: usize = 80;
 /// How a commit that people made becomes a layer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Import<'a> {
-    /// The folder of the commit that is served: Salt's `root`.
+    /// The directory of the commit that is served: Salt's `root`.
     pub root: &'a str,
     /// Where it appears: Salt's `mountpoint`.
     pub mountpoint: &'a str,
@@ -46,11 +46,11 @@ pub fn from_commit(
     let budget = Budget::for_repository(&**repository)?;
     let mut walk = Walk { view, draft: Draft::default(), budget, open: Vec::new(), notes: Vec::new() };
     let mut top = match walk.resolve(import.root)? {
-        Some((real, entry)) if entry.kind == EntryKind::Folder => walk.folder("", &real, entry)?,
-        _ => return Err(RepositoryError::Refused(format!("there is no folder {:?}: correct `root`", import.root))),
+        Some((real, entry)) if entry.kind == EntryKind::Directory => walk.dir("", &real, entry)?,
+        _ => return Err(RepositoryError::Refused(format!("there is no directory {:?}: correct `root`", import.root))),
     };
     for name in split_path(import.mountpoint)?.into_iter().rev() {
-        top = walk.draft.folder(&Tree { entries: [(name.to_owned(), top)].into() })?;
+        top = walk.draft.dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
     }
     let layer = walk.draft.commit(top.id, &Modes::default(), Vec::from_iter(import.keeps_history.then_some(commit)))?;
     let stored_bytes = walk.draft.store(&**repository)?;
@@ -70,29 +70,29 @@ pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, Re
 /// Stores the layer of `files`, given as path and content.
 pub fn from_files(repository: &dyn Repository, files: &[(&str, &[u8])]) -> Result<ObjectId, RepositoryError> {
     let mut draft = Draft::default();
-    let top = folder_of(&mut draft, files)?;
+    let top = dir_of(&mut draft, files)?;
     let layer = draft.commit(top.id, &Modes::default(), Vec::new())?;
     draft.store(repository)?;
     Ok(layer)
 }
 
-fn folder_of(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, RepositoryError> {
-    let (mut tree, mut folders) = (Tree::default(), BTreeMap::<_, Vec<_>>::new());
+fn dir_of(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, RepositoryError> {
+    let (mut tree, mut dirs) = (Tree::default(), BTreeMap::<_, Vec<_>>::new());
     for (path, content) in files {
-        if let Some((folder, rest)) = path.split_once('/') {
-            folders.entry(folder).or_default().push((rest, *content));
+        if let Some((dir, rest)) = path.split_once('/') {
+            dirs.entry(dir).or_default().push((rest, *content));
         } else {
             let id = draft.add(Object { kind: ObjectKind::Blob, content: content.to_vec() })?;
             tree.entries.insert((*path).to_owned(), Entry { kind: EntryKind::File, id });
         }
     }
-    for (name, files) in folders {
-        tree.entries.insert(name.to_owned(), folder_of(draft, &files)?);
+    for (name, files) in dirs {
+        tree.entries.insert(name.to_owned(), dir_of(draft, &files)?);
     }
-    draft.folder(&tree)
+    draft.dir(&tree)
 }
 
-/// A layer or revision that is whole, has only files and folders, and keeps the limits.
+/// A layer or revision that is whole, has only files and directories, and keeps the limits.
 pub struct Checked {
     /// All that is in it.
     pub listing: Listing,
@@ -104,7 +104,7 @@ pub struct Checked {
 pub fn check(view: &View) -> Result<Checked, RepositoryError> {
     let mut budget = Budget::for_repository(view.repository())?;
     let listing = view.list_within(&mut budget)?;
-    let files = || listing.iter().filter(|(_, entry)| entry.kind != EntryKind::Folder);
+    let files = || listing.iter().filter(|(_, entry)| entry.kind != EntryKind::Directory);
 
     let mut infos = Vec::new();
     for ids in files().map(|(_, entry)| entry.id).collect::<Vec<_>>().chunks(SIZES_AT_ONCE) {
@@ -129,35 +129,35 @@ struct Walk {
     view: View,
     draft: Draft,
     budget: Budget,
-    /// The real paths of the folders that are being walked.
+    /// The real paths of the directories that are being walked.
     open: Vec<String>,
     notes: Vec<String>,
 }
 
 impl Walk {
-    /// The folder that appears at `path` and stands at `real` in the commit.
-    fn folder(&mut self, path: &str, real: &str, folder: Entry) -> Result<Entry, RepositoryError> {
+    /// The directory that appears at `path` and stands at `real` in the commit.
+    fn dir(&mut self, path: &str, real: &str, dir: Entry) -> Result<Entry, RepositoryError> {
         if self.open.iter().any(|open| open == real) {
             return Err(circle(path));
         }
         self.open.push(real.to_owned());
         let mut tree = Tree::default();
-        for (name, entry) in &self.view.folder(folder.id, &mut self.budget).map_err(|error| error.at(real))?.entries {
+        for (name, entry) in &self.view.dir(dir.id, &mut self.budget).map_err(|error| error.at(real))?.entries {
             let followed = self.entry(&join(path, name), &join(real, name), *entry)?;
             tree.entries.extend(followed.map(|entry| (name.clone(), entry)));
         }
         self.open.pop();
-        self.draft.folder(&tree)
+        self.draft.dir(&tree)
     }
 
     fn entry(&mut self, path: &str, real: &str, entry: Entry) -> Result<Option<Entry>, RepositoryError> {
         // A link is counted as its target.
         if entry.kind != EntryKind::Link {
-            self.budget.count(path, entry.kind == EntryKind::Folder)?;
+            self.budget.count(path, entry.kind == EntryKind::Directory)?;
         }
         match entry.kind {
             EntryKind::File | EntryKind::Executable => Ok(Some(entry)),
-            EntryKind::Folder => self.folder(path, real, entry).map(Some),
+            EntryKind::Directory => self.dir(path, real, entry).map(Some),
             EntryKind::Submodule => Err(RepositoryError::Refused(format!(
                 "{real} is a submodule: name its repository as a remote with a mountpoint, or push a checkout with \
                  `saltern files push`"
@@ -177,7 +177,7 @@ impl Walk {
     fn resolve(&mut self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
         let outside = || RepositoryError::Refused(format!("{path} links out of the repository: commit its target"));
         let mut ahead: Vec<String> = path.rsplit('/').map(Into::into).collect();
-        let top = Entry { kind: EntryKind::Folder, id: self.view.root().files };
+        let top = Entry { kind: EntryKind::Directory, id: self.view.root().files };
         let mut real: Vec<(String, Entry)> = Vec::new();
         let mut links = 0;
 
@@ -193,10 +193,10 @@ impl Walk {
             }
 
             let parent = real.last().map_or(top, |(_, entry)| *entry);
-            if parent.kind != EntryKind::Folder {
+            if parent.kind != EntryKind::Directory {
                 return Ok(None);
             }
-            let Some(entry) = self.view.folder(parent.id, &mut self.budget)?.entries.get(&name).copied() else {
+            let Some(entry) = self.view.dir(parent.id, &mut self.budget)?.entries.get(&name).copied() else {
                 return Ok(None);
             };
             if entry.kind != EntryKind::Link {

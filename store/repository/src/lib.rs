@@ -1,7 +1,7 @@
 //! The repositories that hold every revision of files and pillar.
 //!
 //! ```text
-//!   a folder ── folder ──┐
+//!   a directory ── directory ──┐
 //!                        ├─▶ layers ── overlay ─▶ a revision ── View ─▶ files by path
 //!   a commit ── layer ───┘                            │
 //!                                                Repository: git on disk, or memory
@@ -16,7 +16,7 @@ pub mod boundary;
 mod budget;
 mod draft;
 mod engine;
-pub mod folder;
+pub mod dir;
 mod git;
 pub mod layer;
 mod memory;

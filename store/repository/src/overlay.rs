@@ -7,7 +7,7 @@ use crate::view::{join, read_modes, read_root};
 use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, Tree};
 use std::collections::BTreeMap;
 
-/// Stores the revision made of `layers`. Only folders that several of them have are read.
+/// Stores the revision made of `layers`. Only directories that several of them have are read.
 pub fn overlay(repository: &dyn Repository, layers: &[ObjectId]) -> Result<ObjectId, RepositoryError> {
     if let [only] = layers {
         return Ok(*only);
@@ -16,8 +16,8 @@ pub fn overlay(repository: &dyn Repository, layers: &[ObjectId]) -> Result<Objec
     let layer_modes = roots.iter().map(|root| read_modes(repository, *root)).collect::<Result<_, _>>()?;
     let budget = Budget::for_repository(repository)?;
     let mut merge = Merge { repository, budget, layer_modes, modes: Modes::default(), draft: Draft::default() };
-    let tops = roots.iter().map(|root| Entry { kind: EntryKind::Folder, id: root.files });
-    let files = merge.folders("", tops.enumerate().collect())?;
+    let tops = roots.iter().map(|root| Entry { kind: EntryKind::Directory, id: root.files });
+    let files = merge.dirs("", tops.enumerate().collect())?;
     let revision = merge.draft.commit(files.id, &merge.modes, layers.to_vec())?;
     merge.draft.store(repository)?;
     Ok(revision)
@@ -35,10 +35,10 @@ struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    fn folders(&mut self, path: &str, folders: Candidates) -> Result<Entry, RepositoryError> {
+    fn dirs(&mut self, path: &str, dirs: Candidates) -> Result<Entry, RepositoryError> {
         let mut by_name: BTreeMap<String, Candidates> = BTreeMap::new();
-        for (layer, folder) in folders {
-            for (name, entry) in self.budget.read_tree(self.repository, folder.id)?.entries {
+        for (layer, dir) in dirs {
+            for (name, entry) in self.budget.read_tree(self.repository, dir.id)?.entries {
                 by_name.entry(name).or_default().push((layer, entry));
             }
         }
@@ -47,14 +47,14 @@ impl Merge<'_> {
             let entry = self.choose(&join(path, &name), candidates)?;
             tree.entries.insert(name, entry);
         }
-        self.draft.folder(&tree)
+        self.draft.dir(&tree)
     }
 
     fn choose(&mut self, path: &str, mut candidates: Candidates) -> Result<Entry, RepositoryError> {
         let (layer, first) = candidates[0];
-        candidates.retain(|(_, entry)| entry.kind == EntryKind::Folder);
-        if first.kind == EntryKind::Folder && candidates.len() > 1 {
-            return self.folders(path, candidates);
+        candidates.retain(|(_, entry)| entry.kind == EntryKind::Directory);
+        if first.kind == EntryKind::Directory && candidates.len() > 1 {
+            return self.dirs(path, candidates);
         }
         let (modes, inside) = (&self.layer_modes[layer].0, format!("{path}/"));
         let below = modes.range(inside.clone()..).take_while(|(path, _)| path.starts_with(&inside));

@@ -18,7 +18,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 100;
 /// Largest commit that is parsed, in bytes.
 const COMMIT_BYTES_MAX: usize = 4 << 20;
 
-/// Files and folders by their whole path.
+/// Files and directories by their whole path.
 pub type Listing = BTreeMap<String, Entry>;
 
 /// The directories of one repository that were parsed lately. Views that live long share one, so that their number does not matter.
@@ -71,15 +71,15 @@ impl View {
         self.root
     }
 
-    /// What stands at `path`. The empty path is the top folder.
+    /// What stands at `path`. The empty path is the top directory.
     pub fn entry(&self, path: &str) -> Result<Option<Entry>, RepositoryError> {
-        let mut entry = Entry { kind: EntryKind::Folder, id: self.root.files };
+        let mut entry = Entry { kind: EntryKind::Directory, id: self.root.files };
         let mut budget = Budget::default();
         for name in split_path(path)? {
-            if entry.kind != EntryKind::Folder {
+            if entry.kind != EntryKind::Directory {
                 return Ok(None);
             }
-            let Some(next) = self.folder(entry.id, &mut budget)?.entries.get(name).copied() else { return Ok(None) };
+            let Some(next) = self.dir(entry.id, &mut budget)?.entries.get(name).copied() else { return Ok(None) };
             entry = next;
         }
         Ok(Some(entry))
@@ -91,13 +91,13 @@ impl View {
         file.map(|file| read_as(self.repository(), file.id, ObjectKind::Blob)).transpose()
     }
 
-    /// All files and folders below the folder `prefix`.
+    /// All files and directories below the directory `prefix`.
     pub fn list(&self, prefix: &str) -> Result<Listing, RepositoryError> {
         let found = self.entries_below(prefix, &mut Budget::for_repository(self.repository())?)?;
         Ok(found.into_iter().collect())
     }
 
-    /// All files and folders, for a caller that needs nothing else of this view. The parsed directories are freed before the
+    /// All files and directories, for a caller that needs nothing else of this view. The parsed directories are freed before the
     /// listing is built, which saves a third of the memory.
     pub fn list_uncached(&self) -> Result<Listing, RepositoryError> {
         self.list_within(&mut Budget::for_repository(self.repository())?)
@@ -110,15 +110,15 @@ impl View {
     }
 
     fn entries_below(&self, prefix: &str, budget: &mut Budget) -> Result<Vec<(String, Entry)>, RepositoryError> {
-        let top = self.entry(prefix)?.filter(|entry| entry.kind == EntryKind::Folder);
+        let top = self.entry(prefix)?.filter(|entry| entry.kind == EntryKind::Directory);
         let prefix = split_path(prefix)?.join("/");
         let mut open = Vec::from_iter(top.map(|top| (prefix, top.id)));
         let mut found = Vec::new();
-        while let Some((folder, id)) = open.pop() {
-            for (name, entry) in &self.folder(id, budget).map_err(|error| error.at(&folder))?.entries {
-                let path = join(&folder, name);
-                budget.count(&path, entry.kind == EntryKind::Folder)?;
-                if entry.kind == EntryKind::Folder {
+        while let Some((dir, id)) = open.pop() {
+            for (name, entry) in &self.dir(id, budget).map_err(|error| error.at(&dir))?.entries {
+                let path = join(&dir, name);
+                budget.count(&path, entry.kind == EntryKind::Directory)?;
+                if entry.kind == EntryKind::Directory {
                     open.push((path.clone(), entry.id));
                 }
                 found.push((path, *entry));
@@ -133,7 +133,7 @@ impl View {
     }
 
     /// Returns the directory `id`. Reading it is charged to `budget`, unless it is cached.
-    pub(crate) fn folder(&self, id: ObjectId, budget: &mut Budget) -> Result<Arc<Tree>, RepositoryError> {
+    pub(crate) fn dir(&self, id: ObjectId, budget: &mut Budget) -> Result<Arc<Tree>, RepositoryError> {
         let TreeCache { trees, loading } = &*self.cache;
         if let Some(tree) = trees.get(id) {
             return Ok(tree);
@@ -171,6 +171,6 @@ pub(crate) fn read_modes(repository: &dyn Repository, root: Root) -> Result<Mode
     root.modes.map_or(Ok(Modes::default()), |id| budget::read_modes(repository, id))
 }
 
-pub(crate) fn join(folder: &str, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { [folder, "/", name].concat() }
+pub(crate) fn join(dir: &str, name: &str) -> String {
+    if dir.is_empty() { name.to_owned() } else { [dir, "/", name].concat() }
 }

@@ -1,4 +1,4 @@
-//! Snapshot files on a real file system. Everything that has to outlive a crash is fsynced here, file first, folder after.
+//! Snapshot files on a real file system. Everything that has to outlive a crash is fsynced here, file first, directory after.
 
 use super::FixedFile;
 use crate::error::StoreError;
@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 const FIXED_BYTES_MAX: usize = 64 * 1024;
 
 /// Makes `dir` and its parents with mode 0700 and checks that a file can be made in it.
-pub(crate) fn make_folder(dir: &Path) -> Result<(), StoreError> {
-    // A folder that has no room, or cannot be written for another reason of the disk, is none that was badly chosen.
+pub(crate) fn make_dir(dir: &Path) -> Result<(), StoreError> {
+    // A directory that has no room, or cannot be written for another reason of the disk, is none that was badly chosen.
     let refuse = |source: std::io::Error| {
         let named = StoreError::file("making a file", dir, &source);
         let badly_chosen = matches!(named, StoreError::Engine { .. });
-        if badly_chosen { StoreError::Folder { path: dir.to_path_buf(), source } } else { named }
+        if badly_chosen { StoreError::Directory { path: dir.to_path_buf(), source } } else { named }
     };
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true);
@@ -34,7 +34,7 @@ pub(crate) fn make_folder(dir: &Path) -> Result<(), StoreError> {
 
 /// Names in `dir`, sorted; empty if it does not exist.
 pub(crate) fn list(dir: &Path) -> Result<Vec<String>, StoreError> {
-    let fail = |error: &std::io::Error| StoreError::file("listing a folder", dir, error);
+    let fail = |error: &std::io::Error| StoreError::file("listing a directory", dir, error);
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -81,12 +81,12 @@ pub(crate) fn append_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     write().map_err(|error| StoreError::file("writing a file", path, &error))
 }
 
-/// fsyncs a file or a folder.
+/// fsyncs a file or a directory.
 pub(crate) fn sync(path: &Path) -> Result<(), StoreError> {
     File::open(path).and_then(|file| file.sync_all()).map_err(|error| StoreError::file("syncing", path, &error))
 }
 
-/// Temporary name, fsync, rename, fsync of the folder.
+/// Temporary name, fsync, rename, fsync of the directory.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
@@ -146,7 +146,7 @@ impl FixedFile for Fixed {
     }
 }
 
-/// Renames and fsyncs the folder.
+/// Renames and fsyncs the directory.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).map_err(|error| StoreError::file("renaming", from, &error))?;
     if planted::is(Planted::RenameWithoutDirsync) {
@@ -163,10 +163,10 @@ pub(crate) fn clone_file(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::copy(from, to).map(drop).map_err(|error| StoreError::file("copying", from, &error))
 }
 
-/// Copies a folder of plain files: tables (`.sst`) are immutable and become hard links, the rest is copied.
-pub(crate) fn clone_folder(from: &Path, to: &Path) -> Result<(), StoreError> {
+/// Copies a directory of plain files: tables (`.sst`) are immutable and become hard links, the rest is copied.
+pub(crate) fn clone_dir(from: &Path, to: &Path) -> Result<(), StoreError> {
     remove(to)?;
-    make_folder(to)?;
+    make_dir(to)?;
     for name in list(from)? {
         let (source, copy) = (from.join(&name), to.join(&name));
         clone_file(&source, &copy)?;
@@ -176,7 +176,7 @@ pub(crate) fn clone_folder(from: &Path, to: &Path) -> Result<(), StoreError> {
     to.parent().map_or(Ok(()), sync)
 }
 
-/// Removes a file or a folder with everything in it.
+/// Removes a file or a directory with everything in it.
 pub(crate) fn remove(path: &Path) -> Result<(), StoreError> {
     let gone = match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),

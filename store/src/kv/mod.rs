@@ -291,7 +291,7 @@ pub trait Kv: Send + Sync + 'static {
     /// Moves everything from memory into table files and returns when they are on the disk, all tables at one point.
     fn flush(&self) -> Result<(), StoreError>;
 
-    /// Flushes and puts a copy of the instance into the folder `into`, which must not exist; files that never change are
+    /// Flushes and puts a copy of the instance into the directory `into`, which must not exist; files that never change are
     /// hard links.
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError>;
 
@@ -357,10 +357,10 @@ pub trait Engine: Send + Sync + 'static {
     /// Opens what is in `dir` for reading, as opening it for writing would find it; nothing is changed. Writing fails.
     fn open_read_only(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError>;
 
-    /// Makes a folder and its parents.
-    fn make_folder(&self, dir: &Path) -> Result<(), StoreError>;
+    /// Makes a directory and its parents.
+    fn make_dir(&self, dir: &Path) -> Result<(), StoreError>;
 
-    /// Names of the files and folders in `dir`, sorted; empty if there is no such folder.
+    /// Names of the files and directories in `dir`, sorted; empty if there is no such directory.
     fn list(&self, dir: &Path) -> Result<Vec<String>, StoreError>;
 
     /// Length of a file in bytes; `None` if there is no such file.
@@ -381,17 +381,17 @@ pub trait Engine: Send + Sync + 'static {
     /// Opens a file to overwrite it in place; `None` if there is no such file.
     fn open_fixed(&self, path: &Path) -> Result<Option<Box<dyn FixedFile>>, StoreError>;
 
-    /// Makes the folder `to` a durable copy of `from`; files that an instance never changes are hard links.
-    fn clone_folder(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
+    /// Makes the directory `to` a durable copy of `from`; files that an instance never changes are hard links.
+    fn clone_dir(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
 
     /// Makes the file `to` a copy of `from`; one that an instance never changes is a hard link. Durable after
     /// [`Engine::sync_file`].
     fn clone_file(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
 
-    /// Renames a folder, durably. Its files were synced before.
+    /// Renames a directory, durably. Its files were synced before.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
 
-    /// Removes a file, or a folder with all it holds; fine if it is not there.
+    /// Removes a file, or a directory with all it holds; fine if it is not there.
     fn remove(&self, path: &Path) -> Result<(), StoreError>;
 }
 

@@ -51,7 +51,7 @@ struct RocksKv {
 
 impl RocksEngine {
     fn open(self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
-        disk::make_folder(dir)?;
+        disk::make_dir(dir)?;
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         refuse_headless(dir)?;
         let db = DB::open_cf_descriptors(&instance_options(kind), dir, families(kind, &cache, false))
@@ -138,7 +138,7 @@ fn open_error(dir: &Path, error: &rocksdb::Error) -> StoreError {
         let what = format!("the database in {}", dir.display());
         return Newer::of(what, format!("the tables {tables}"), "none of these").into();
     }
-    // The folder itself is there: what it does not find is a file that its list of files names.
+    // The directory itself is there: what it does not find is a file that its list of files names.
     if cause.starts_with("Corruption") || cause.contains("No such file or directory") {
         return StoreError::corrupt(format!("the database in {}", dir.display()), cause);
     }
@@ -335,8 +335,8 @@ impl Engine for RocksEngine {
         }))
     }
 
-    fn make_folder(&self, dir: &Path) -> Result<(), StoreError> {
-        disk::make_folder(dir)
+    fn make_dir(&self, dir: &Path) -> Result<(), StoreError> {
+        disk::make_dir(dir)
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<String>, StoreError> {
@@ -367,8 +367,8 @@ impl Engine for RocksEngine {
         Ok(disk::Fixed::open(path)?.map(|file| Box::new(file) as Box<dyn FixedFile>))
     }
 
-    fn clone_folder(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
-        disk::clone_folder(from, to)
+    fn clone_dir(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
+        disk::clone_dir(from, to)
     }
 
     fn clone_file(&self, from: &Path, to: &Path) -> Result<(), StoreError> {

@@ -32,7 +32,7 @@ struct Cache {
     bytes: usize,
     /// Why the engine lacks rows that are no longer here.
     failure: Option<String>,
-    /// The folder of the instance, for errors.
+    /// The directory of the instance, for errors.
     dir: PathBuf,
 }
 

@@ -186,8 +186,8 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
 fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
     if is_serving(tx.index.master_list.as_ref(), master) {
         return Err(CommandError::Conflict(format!(
-            "the master {master} has joined and serves: what it was given stands in its data folder only; if that is lost, \
-             remove it with `saltern cluster remove` and join with an empty folder"
+            "the master {master} has joined and serves: what it was given stands in its data directory only; if that is lost, \
+             remove it with `saltern cluster remove` and join with an empty directory"
         ))
         .into());
     }

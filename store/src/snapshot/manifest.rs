@@ -87,7 +87,7 @@ impl Manifest {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.len))
     }
 
-    /// Refuses names that could lead out of the folder, and an id that does not follow from the rest.
+    /// Refuses names that could lead out of the directory, and an id that does not follow from the rest.
     fn check(&self) -> Result<(), StoreError> {
         let refuse = |cause: String| StoreError::Snapshot { id: self.id.chars().take(80).collect(), cause };
         if self.id != self.name() {

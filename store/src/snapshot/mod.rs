@@ -34,7 +34,7 @@ use std::sync::Arc;
 const MAKING: &str = "making";
 /// Where the engine makes a checkpoint before it renames it to [`MAKING`]. It is the engine's while one is being made.
 const MAKING_UNDER_WAY: &str = "making.tmp";
-/// Beside the folder of snapshots: what backups are read from. Removed when the data folder is opened.
+/// Beside the directory of snapshots: what backups are read from. Removed when the data directory is opened.
 const EXPORTS: &str = "exports";
 /// Snapshots kept: the current one, and the one before it, because a slow receiver may still be reading that.
 const KEPT: usize = 2;
@@ -47,14 +47,14 @@ const MANIFEST_BYTES_MAX: usize = 1024 * 1024;
 /// Piece in which files are read to be digested, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// A whole, durable snapshot in its folder.
+/// A whole, durable snapshot in its directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
     /// What it is.
     pub manifest: Manifest,
 }
 
-/// The folder of snapshots. Clones share it.
+/// The directory of snapshots. Clones share it.
 #[derive(Clone)]
 pub struct Snapshots {
     shared: Arc<Shared>,
@@ -65,15 +65,15 @@ struct Shared {
     dir: PathBuf,
     /// Newest first, at most [`KEPT`] and those that are held.
     kept: Mutex<Vec<Snapshot>>,
-    /// Held while a snapshot is made: there is one folder for it.
+    /// Held while a snapshot is made: there is one directory for it.
     making: Mutex<()>,
-    /// Held from the moment a folder gets its id until it is among those kept, and while folders that are not kept are removed.
+    /// Held from the moment a directory gets its id until it is among those kept, and while directories that are not kept are removed.
     naming: Mutex<()>,
     /// Held while a piece is added to a file.
     pub(super) writing: Mutex<()>,
     /// Snapshots that are being read, with the number of readers.
     held: Mutex<BTreeMap<String, usize>>,
-    /// Exports so far: each has a folder of its own.
+    /// Exports so far: each has a directory of its own.
     exports: AtomicU64,
     health: StoreHealth,
 }
@@ -97,7 +97,7 @@ impl Drop for Held {
 }
 
 impl Snapshots {
-    /// Opens (or makes) the folder, finds the newest whole snapshots in it and removes everything that is neither one of
+    /// Opens (or makes) the directory, finds the newest whole snapshots in it and removes everything that is neither one of
     /// them nor an unfinished reception. The newest one must be whole: the log was purged because of it. What turns out to be
     /// corrupt, now or later, is noted in `health`.
     pub fn open(engine: Arc<dyn Engine>, dir: &Path, health: StoreHealth) -> Result<Self, StoreError> {
@@ -106,7 +106,7 @@ impl Snapshots {
     }
 
     fn open_whole(engine: Arc<dyn Engine>, dir: &Path, health: StoreHealth) -> Result<Self, StoreError> {
-        engine.make_folder(dir)?;
+        engine.make_dir(dir)?;
         let mut found = Vec::new();
         for name in engine.list(dir)? {
             let Some(id) = id_of(&name) else { continue };
@@ -171,8 +171,8 @@ impl Snapshots {
     /// The state as it is now, to be read row by row while entries are applied.
     pub fn export(&self, state: &Tables) -> Result<Export, StoreError> {
         let number = self.shared.exports.fetch_add(1, Ordering::Relaxed);
-        let folder = self.shared.dir.with_file_name(EXPORTS).join(number.to_string());
-        Export::begin(Arc::clone(&self.shared.engine), state, &folder)
+        let dir = self.shared.dir.with_file_name(EXPORTS).join(number.to_string());
+        Export::begin(Arc::clone(&self.shared.engine), state, &dir)
     }
 
     /// The newest whole snapshot.
@@ -231,21 +231,21 @@ impl Snapshots {
         state.install(&self.path(id), &standing)
     }
 
-    /// Gives a finished folder its name and its manifest, puts it among the kept snapshots and removes older ones.
-    fn adopt(&self, folder: &Path, manifest: Manifest) -> Result<Snapshot, StoreError> {
+    /// Gives a finished directory its name and its manifest, puts it among the kept snapshots and removes older ones.
+    fn adopt(&self, dir: &Path, manifest: Manifest) -> Result<Snapshot, StoreError> {
         let naming = self.shared.naming.lock();
         let home = self.path(&manifest.id);
         // A leader sends a snapshot again if the answer was lost. The first copy may be in use, and its manifest must never be without files.
         let is_kept = self.shared.kept.lock().iter().any(|kept| kept.manifest == manifest);
         if is_kept && manifest.files.iter().all(|entry| check_file(self.engine(), &home, &manifest.id, entry).is_ok()) {
-            self.engine().remove(folder)?;
+            self.engine().remove(dir)?;
             return Ok(Snapshot { manifest });
         }
         self.engine().remove(&home)?;
         fault_point!("snapshot.rename.before", cause => {
             return Err(StoreError::Engine { doing: "naming a snapshot", path: home, cause });
         });
-        self.engine().rename(folder, &home)?;
+        self.engine().rename(dir, &home)?;
         fault_point!("snapshot.rename.after");
         let bytes = manifest.encode();
         self.engine().replace_file(&self.path(&format!("{}{MANIFEST}", manifest.id)), &bytes)?;
@@ -327,9 +327,9 @@ pub(crate) fn verify(engine: &dyn Engine, dir: &Path, id: &str, name: &str) -> R
     Ok(manifest)
 }
 
-/// One file of a snapshot in `folder` must be what it was when the snapshot was made. Reads all of it.
-fn check_file(engine: &dyn Engine, folder: &Path, id: &str, entry: &FileEntry) -> Result<(), StoreError> {
-    let path = folder.join(&entry.name);
+/// One file of a snapshot in `dir` must be what it was when the snapshot was made. Reads all of it.
+fn check_file(engine: &dyn Engine, dir: &Path, id: &str, entry: &FileEntry) -> Result<(), StoreError> {
+    let path = dir.join(&entry.name);
     let corrupt = |cause: &str| StoreError::corrupt(format!("the file {} of the snapshot {id}", entry.name), cause);
     if engine.file_len(&path)?.is_none() {
         return Err(corrupt("it is missing"));

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 pub struct Receiving {
     snapshots: Snapshots,
     manifest: Manifest,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// What is missing of one file: everything from `offset` on.
@@ -30,18 +30,18 @@ impl Receiving {
         let manifest = Manifest::decode(&manifest.encode())?;
         let name = format!("{RECEIVING}{}", manifest.id);
         let described = snapshots.path(&format!("{name}{MANIFEST}"));
-        let folder = snapshots.path(&name);
+        let dir = snapshots.path(&name);
         let engine = snapshots.engine();
         let known = engine.file_len(&described)?.is_some()
             && manifest::load(engine, &described).is_ok_and(|known| known == manifest);
         if !known {
-            engine.remove(&folder)?;
+            engine.remove(&dir)?;
             engine.replace_file(&described, &manifest.encode())?;
         }
-        engine.make_folder(&folder)?;
-        salvage(&snapshots, &manifest, &folder)?;
+        engine.make_dir(&dir)?;
+        salvage(&snapshots, &manifest, &dir)?;
         snapshots.tidy(Some(&manifest.id))?;
-        Ok(Self { snapshots, manifest, folder })
+        Ok(Self { snapshots, manifest, dir })
     }
 
     /// What is received.
@@ -53,7 +53,7 @@ impl Receiving {
     pub fn missing(&self) -> Result<Vec<MissingPiece>, StoreError> {
         let mut missing = Vec::new();
         for entry in &self.manifest.files {
-            let here = self.snapshots.engine().file_len(&self.folder.join(&entry.name))?;
+            let here = self.snapshots.engine().file_len(&self.dir.join(&entry.name))?;
             let offset = here.unwrap_or(0);
             if here.is_none() || offset < entry.len {
                 let len = entry.len.saturating_sub(offset);
@@ -68,7 +68,7 @@ impl Receiving {
     pub fn write_chunk(&self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let entry = self.manifest.files.iter().find(|entry| entry.name == file);
         let entry = entry.ok_or_else(|| self.refuse(format!("it has no file {file:?}")))?;
-        let path = self.folder.join(&entry.name);
+        let path = self.dir.join(&entry.name);
         // A sender that gave up may have left a piece on its way while the next one sends it again.
         let _alone = self.snapshots.shared.writing.lock();
         let here = self.snapshots.engine().file_len(&path)?.unwrap_or(0);
@@ -93,7 +93,7 @@ impl Receiving {
         }
         let engine = self.snapshots.engine();
         for entry in &self.manifest.files {
-            let path = self.folder.join(&entry.name);
+            let path = self.dir.join(&entry.name);
             let (len, digest) = super::digest(engine, &path)?;
             if (len, digest) != (entry.len, entry.digest) {
                 engine.remove(&path)?;
@@ -104,7 +104,7 @@ impl Receiving {
             engine.sync_file(&path)?;
         }
         let described = self.snapshots.path(&format!("{RECEIVING}{}{MANIFEST}", self.manifest.id));
-        let snapshot = self.snapshots.adopt(&self.folder, self.manifest.clone())?;
+        let snapshot = self.snapshots.adopt(&self.dir, self.manifest.clone())?;
         self.snapshots.engine().remove(&described)?;
         Ok(snapshot)
     }
@@ -117,11 +117,11 @@ impl Receiving {
 /// Takes over what `manifest` names and this machine has: pieces of other receptions, which are given up now, and files of
 /// snapshots that came before. A master makes its snapshots from tables that never change, so that a newer one shares most
 /// files with the one before it. Digests are checked in the end, whatever came from where.
-fn salvage(snapshots: &Snapshots, manifest: &Manifest, folder: &Path) -> Result<(), StoreError> {
+fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(), StoreError> {
     let engine = snapshots.engine();
     let mut lacking = BTreeMap::new();
     for entry in &manifest.files {
-        if engine.file_len(&folder.join(&entry.name))?.is_none() {
+        if engine.file_len(&dir.join(&entry.name))?.is_none() {
             lacking.insert((entry.digest, entry.len), entry.name.as_str());
         }
     }
@@ -137,13 +137,13 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, folder: &Path) -> Result<
                 continue;
             }
             let Some(wanted) = lacking.remove(&same) else { continue };
-            engine.clone_file(&snapshots.path(&other.id).join(&entry.name), &folder.join(wanted))?;
+            engine.clone_file(&snapshots.path(&other.id).join(&entry.name), &dir.join(wanted))?;
         }
     }
     for name in engine.list(&snapshots.shared.dir)? {
         let Some(other) = name.strip_suffix(MANIFEST).filter(|id| id.starts_with(RECEIVING)) else { continue };
         let from = snapshots.path(other);
-        if from == folder {
+        if from == dir {
             continue;
         }
         // One that cannot be read has nothing that could be told apart.
@@ -154,7 +154,7 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, folder: &Path) -> Result<
                 && engine.file_len(&path)?.is_some()
                 && let Some(wanted) = lacking.remove(&same)
             {
-                engine.rename(&path, &folder.join(wanted))?;
+                engine.rename(&path, &dir.join(wanted))?;
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The truth on this machine: what applying the log up to [`Tables::position`] has made.
 //!
 //! ```text
-//!   <dir>/CURRENT          names the live folder, with a checksum
+//!   <dir>/CURRENT          names the live directory, with a checksum
 //!   <dir>/state-7/         the live instance
 //!   <dir>/state-8/         left over from an install that did not get to its end: removed at open
 //! ```
@@ -36,11 +36,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::Arc;
 
-/// The file that names the live folder.
+/// The file that names the live directory.
 pub(crate) const CURRENT: &str = "CURRENT";
-/// What folder names begin with; a number follows.
-pub(crate) const FOLDER: &str = "state-";
-/// The number of the folder that a state begins with.
+/// What directory names begin with; a number follows.
+pub(crate) const DIR: &str = "state-";
+/// The number of the directory that a state begins with.
 pub(crate) const FIRST: u64 = 1;
 
 /// One entry of the replicated log, ready to be applied.
@@ -150,20 +150,20 @@ impl Tables {
     }
 
     fn open_live(engine: &dyn Engine, dir: &Path) -> Result<Live, StoreError> {
-        engine.make_folder(dir)?;
+        engine.make_dir(dir)?;
         let number = match current(engine, dir)? {
             Some(number) => number,
             None => begin(engine, dir)?,
         };
-        let folder = folder_name(number);
+        let subdir = dir_name(number);
         let names = engine.list(dir)?;
-        // Every engine leaves files in a folder that it has opened: without them, the state is gone.
-        if number > FIRST && !names.contains(&folder) {
-            return Err(missing(dir, &folder));
+        // Every engine leaves files in a directory that it has opened: without them, the state is gone.
+        if number > FIRST && !names.contains(&subdir) {
+            return Err(missing(dir, &subdir));
         }
         let live = Live::open(engine, dir, number)?;
         for name in names {
-            if name.starts_with(FOLDER) && name != folder {
+            if name.starts_with(DIR) && name != subdir {
                 engine.remove(&dir.join(name))?;
             }
         }
@@ -263,7 +263,7 @@ impl Tables {
         self.health.noted(kv.flush())
     }
 
-    /// Puts a copy of the state into the folder `into`. Entries are applied, and rows read, meanwhile: the copy stands between
+    /// Puts a copy of the state into the directory `into`. Entries are applied, and rows read, meanwhile: the copy stands between
     /// two calls of apply, and says itself where ([`standing_of`]).
     pub(crate) fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
         // An install would take the tables away that are being copied.
@@ -276,10 +276,10 @@ impl Tables {
     /// Replaces the whole state by the checkpoint in `from`, which stands at `expected`.
     pub(crate) fn install(&self, from: &Path, expected: &Position) -> Result<(), StoreError> {
         let number = self.live().number + 1;
-        let folder = self.dir.join(folder_name(number));
-        self.engine.clone_folder(from, &folder)?;
+        let subdir = self.dir.join(dir_name(number));
+        self.engine.clone_dir(from, &subdir)?;
         if planted::is(Planted::SnapshotWithoutRejectedKeys) {
-            leave_out_rejected(&self.engine.open_state(&folder)?)?;
+            leave_out_rejected(&self.engine.open_state(&subdir)?)?;
         }
         let next = self.health.noted(Live::open(self.engine.as_ref(), &self.dir, number))?;
         let found = next.standing();
@@ -294,7 +294,7 @@ impl Tables {
         let advancing = self.advancing.write();
         let mut live = self.live.write();
         fault_point!("snapshot.install.before", cause => {
-            return Err(StoreError::Engine { doing: "installing a snapshot", path: folder, cause });
+            return Err(StoreError::Engine { doing: "installing a snapshot", path: subdir, cause });
         });
         self.engine.replace_file(&self.dir.join(CURRENT), current_text(number).as_bytes())?;
         fault_point!("snapshot.install.after");
@@ -302,9 +302,9 @@ impl Tables {
         *self.kv.write() = Arc::clone(&live.kv);
         self.newest.set(&live.index);
         drop((live, advancing));
-        let folder = self.dir.join(folder_name(old.number));
+        let subdir = self.dir.join(dir_name(old.number));
         drop(old);
-        self.engine.remove(&folder)
+        self.engine.remove(&subdir)
     }
 
     fn note(&self, error: &StoreError) {
@@ -367,7 +367,7 @@ fn leave_out_rejected(kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
 
 impl Live {
     fn open(engine: &dyn Engine, dir: &Path, number: u64) -> Result<Self, StoreError> {
-        let kv = engine.open_state(&dir.join(folder_name(number)))?;
+        let kv = engine.open_state(&dir.join(dir_name(number)))?;
         let index = Index::load(&kv)?;
         Ok(Self { kv, index, number, freeing: Mutex::default(), broken: false })
     }
@@ -397,24 +397,24 @@ impl Live {
     }
 }
 
-pub(crate) fn folder_name(number: u64) -> String {
-    format!("{FOLDER}{number}")
+pub(crate) fn dir_name(number: u64) -> String {
+    format!("{DIR}{number}")
 }
 
-/// The live folder is not there.
-pub(crate) fn missing(dir: &Path, folder: &str) -> StoreError {
-    StoreError::corrupt(format!("the state in {}", dir.display()), format!("{folder} is missing"))
+/// The live directory is not there.
+pub(crate) fn missing(dir: &Path, subdir: &str) -> StoreError {
+    StoreError::corrupt(format!("the state in {}", dir.display()), format!("{subdir} is missing"))
 }
 
-/// There is a folder, and nothing says which one is live.
-pub(crate) fn headless(dir: &Path, folder: &str) -> StoreError {
+/// There is a directory, and nothing says which one is live.
+pub(crate) fn headless(dir: &Path, subdir: &str) -> StoreError {
     let path = dir.join(CURRENT);
-    StoreError::corrupt(format!("the file {}", path.display()), format!("it is missing, and {folder} is not"))
+    StoreError::corrupt(format!("the file {}", path.display()), format!("it is missing, and {subdir} is not"))
 }
 
-/// What CURRENT reads for folder `number`: its name, and a checksum of that, for a digit that is another one by now.
+/// What CURRENT reads for directory `number`: its name, and a checksum of that, for a digit that is another one by now.
 pub(crate) fn current_text(number: u64) -> String {
-    let name = folder_name(number);
+    let name = dir_name(number);
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes()))
 }
 
@@ -426,15 +426,15 @@ pub(crate) fn current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, St
     }
     let text = String::from_utf8_lossy(&engine.read_file(&path, 0, 64)?).into_owned();
     let name = text.split_once(' ').map_or("", |(name, _)| name);
-    let number = name.strip_prefix(FOLDER).and_then(|digits| digits.parse().ok());
+    let number = name.strip_prefix(DIR).and_then(|digits| digits.parse().ok());
     let number = number.filter(|number| current_text(*number) == text);
     let wrong = || StoreError::corrupt(format!("the file {}", path.display()), format!("it reads {text:?}"));
     number.map(Some).ok_or_else(wrong)
 }
 
-/// Makes CURRENT, for a state that begins now. Without it there must be none: it is made before the first folder is.
+/// Makes CURRENT, for a state that begins now. Without it there must be none: it is made before the first directory is.
 fn begin(engine: &dyn Engine, dir: &Path) -> Result<u64, StoreError> {
-    if let Some(name) = engine.list(dir)?.into_iter().find(|name| name.starts_with(FOLDER)) {
+    if let Some(name) = engine.list(dir)?.into_iter().find(|name| name.starts_with(DIR)) {
         return Err(headless(dir, &name));
     }
     engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;

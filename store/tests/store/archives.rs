@@ -60,7 +60,7 @@ fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
         assert_eq!(digest(&restored), then, "{}", bench.name);
         assert_eq!(restored.position(), Some(format!("1.{}", at.0).into_bytes()));
         drop(export);
-        assert_eq!(bench.engine.list(&bench.dir("export")).unwrap(), Vec::<String>::new(), "its folder goes with it");
+        assert_eq!(bench.engine.list(&bench.dir("export")).unwrap(), Vec::<String>::new(), "its directory goes with it");
     }
 }
 

@@ -43,9 +43,9 @@ impl Engine for Failing {
     fn open_read_only(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
         self.disk.open_read_only(dir, kind)
     }
-    fn make_folder(&self, dir: &Path) -> Result<(), StoreError> {
+    fn make_dir(&self, dir: &Path) -> Result<(), StoreError> {
         self.step(dir)?;
-        self.disk.make_folder(dir)
+        self.disk.make_dir(dir)
     }
     fn list(&self, dir: &Path) -> Result<Vec<String>, StoreError> {
         self.disk.list(dir)
@@ -71,9 +71,9 @@ impl Engine for Failing {
     fn open_fixed(&self, path: &Path) -> Result<Option<Box<dyn FixedFile>>, StoreError> {
         self.disk.open_fixed(path)
     }
-    fn clone_folder(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
+    fn clone_dir(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
         self.step(to)?;
-        self.disk.clone_folder(from, to)
+        self.disk.clone_dir(from, to)
     }
     fn clone_file(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
         self.step(to)?;

@@ -96,7 +96,7 @@ fn what_was_written_is_there_after_reopening() {
 }
 
 #[test]
-fn a_folder_is_open_once() {
+fn a_directory_is_open_once() {
     for bench in Bench::both() {
         let dir = bench.dir("kv");
         let first = bench.engine.open_state(&dir).unwrap();
@@ -109,12 +109,12 @@ fn a_folder_is_open_once() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_used_is_named() {
+fn a_directory_that_cannot_be_used_is_named() {
     let bench = Bench::rocks();
     let file = bench.dir("file");
-    std::fs::write(&file, "not a folder").unwrap();
+    std::fs::write(&file, "not a directory").unwrap();
     let refused = RocksEngine.open_log(&file.join("log")).err().unwrap();
-    assert!(matches!(refused, StoreError::Folder { .. }), "{refused}");
+    assert!(matches!(refused, StoreError::Directory { .. }), "{refused}");
     let text = refused.to_string();
     assert!(text.contains("file/log") && text.contains("read and write"), "{text}");
 }
@@ -127,7 +127,7 @@ fn a_checkpoint_stands_still_while_the_instance_goes_on() {
         put(kv.as_ref(), Table::Keys, &[("k", "1")]);
         kv.checkpoint(&bench.dir("copy")).unwrap();
         put(kv.as_ref(), Table::Jobs, &[("a", "2"), ("b", "2")]);
-        bench.engine.clone_folder(&bench.dir("copy"), &bench.dir("clone")).unwrap();
+        bench.engine.clone_dir(&bench.dir("copy"), &bench.dir("clone")).unwrap();
         let copy = bench.engine.open_state(&bench.dir("clone")).unwrap();
         put(copy.as_ref(), Table::Jobs, &[("c", "3")]);
         let rows = copy.scan(Table::Jobs, &Span::all(), Direction::Forward, 99).unwrap();
@@ -143,7 +143,7 @@ fn files_are_kept_and_removed() {
     for bench in Bench::both() {
         let engine = bench.engine.as_ref();
         let dir = bench.dir("files");
-        engine.make_folder(&dir.join("a")).unwrap();
+        engine.make_dir(&dir.join("a")).unwrap();
         engine.append_file(&dir.join("a/x"), b"hello ").unwrap();
         engine.append_file(&dir.join("a/x"), b"world").unwrap();
         engine.sync_file(&dir.join("a/x")).unwrap();

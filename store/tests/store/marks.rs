@@ -25,7 +25,7 @@ fn append(log: &Log<Entry>, range: std::ops::RangeInclusive<u64>) {
     range.for_each(|index| synced(|done| log.append(vec![entry(index)], done)));
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     if to.exists() {
         std::fs::remove_dir_all(to).unwrap();
     }
@@ -53,16 +53,16 @@ fn a_log_that_is_an_older_copy_is_refused() {
         let log = open(engine, &dir, flush).unwrap();
         append(&log, 1..=5);
         drop(log);
-        copy_folder(&dir.join("log"), &dir.join("older"));
+        copy_dir(&dir.join("log"), &dir.join("older"));
         let log = open(engine, &dir, flush).unwrap();
         append(&log, 6..=9);
         drop(log);
-        copy_folder(&dir.join("log"), &dir.join("newest"));
-        copy_folder(&dir.join("older"), &dir.join("log"));
+        copy_dir(&dir.join("log"), &dir.join("newest"));
+        copy_dir(&dir.join("older"), &dir.join("log"));
         let cause = refused(engine, &dir);
         assert!(cause.contains("older copy"), "{cause}");
         // The newest copy is what the mark was written for.
-        copy_folder(&dir.join("newest"), &dir.join("log"));
+        copy_dir(&dir.join("newest"), &dir.join("log"));
         assert_eq!(open(engine, &dir, flush).unwrap().read(.., None).unwrap(), entries(1..=9));
         std::fs::remove_dir_all(dir.join("log")).unwrap();
         assert!(refused(engine, &dir).contains("lost its end"), "no log at all");
@@ -80,7 +80,7 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
     assert_eq!(open(&disk, dir, FlushBy::Caller).unwrap().vote(), Some(b"vote 2".to_vec()), "a crash loses nothing");
     disk.put_back(&dir.join("log"), &older);
     assert!(refused(&disk, dir).contains("lost its end"));
-    // With an older mark the older log looks whole: a data folder must not be restored from a copy.
+    // With an older mark the older log looks whole: a data directory must not be restored from a copy.
     disk.put_back(&dir.join("mark"), &older);
     assert_eq!(open(&disk, dir, FlushBy::Caller).unwrap().vote(), None);
 }

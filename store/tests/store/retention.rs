@@ -22,9 +22,9 @@ fn now() -> Duration {
     std::time::UNIX_EPOCH.elapsed().unwrap()
 }
 
-/// Bytes of all files in `folder`. The engine may remove some of them while they are looked at.
-fn disk_use(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap());
+/// Bytes of all files in `dir`. The engine may remove some of them while they are looked at.
+fn disk_use(dir: &Path) -> u64 {
+    let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
     let size = |entry: std::fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => disk_use(&entry.path()),
         Ok(found) => found.len(),
@@ -101,13 +101,13 @@ fn a_million_returns_come_and_go() {
     let jobs = wanted.unwrap_or(RETURNS_SHORT) / u64::from(MINIONS);
     let bench = Bench::rocks();
     let mut world = populated(&bench);
-    let folder = bench.dir("state");
+    let dir = bench.dir("state");
     let newest = answered(&mut world, 0);
     world.state.flush().unwrap();
     // The engine's own files of an open and the one before it: they are there at the end as well.
     drop(world.state);
     world.state = bench.state();
-    let (start, read_start) = (disk_use(&folder), reading(&world.state, &newest));
+    let (start, read_start) = (disk_use(&dir), reading(&world.state, &newest));
 
     let begin = now();
     let mut newest = newest;
@@ -117,7 +117,7 @@ fn a_million_returns_come_and_go() {
     }
     let wrote = now().saturating_sub(begin);
     world.state.flush().unwrap();
-    let (full, read_full) = (disk_use(&folder), reading(&world.state, &newest));
+    let (full, read_full) = (disk_use(&dir), reading(&world.state, &newest));
     assert!(full > start + 20 * jobs * u64::from(MINIONS), "{full} bytes are too few for {jobs} jobs");
 
     let (begin, snapshots) = (now(), bench.dir("snapshots"));
@@ -138,7 +138,7 @@ fn a_million_returns_come_and_go() {
     let reclaimed = now().saturating_sub(begin);
     let newest = answered(&mut world, 7);
     world.state.flush().unwrap();
-    let (end, read_end) = (disk_use(&folder), reading(&world.state, &newest));
+    let (end, read_end) = (disk_use(&dir), reading(&world.state, &newest));
     if wanted.is_some() {
         let figures = json!({
             "name": "retention",

@@ -1,4 +1,4 @@
-//! A data folder on a disk that lies: whichever bit flips, the master refuses, or everything that was synced is there.
+//! A data directory on a disk that lies: whichever bit flips, the master refuses, or everything that was synced is there.
 //!
 //! By default a few bits of every file are flipped, always the same ones. `SALTERN_ROT_FLIPS=500` flips that many of each
 //! file, `SALTERN_ROT_SEED=7` others; the figures are printed.
@@ -19,7 +19,7 @@ const FLIPS: usize = 2;
 /// Longest piece of a snapshot that is read at once.
 const PIECE: usize = 1 << 20;
 
-/// A data folder as a master leaves it: its log in tables and in the write-ahead log, its state, two snapshots.
+/// A data directory as a master leaves it: its log in tables and in the write-ahead log, its state, two snapshots.
 pub struct Data {
     pub dir: tempfile::TempDir,
     pub truth: Truth,
@@ -37,8 +37,8 @@ pub struct Truth {
     pub tables: BTreeMap<String, [u8; 32]>,
 }
 
-/// A folder in memory where there is one: what is tested here is not the disk, and it syncs thousands of times.
-pub fn folder() -> tempfile::TempDir {
+/// A directory in memory where there is one: what is tested here is not the disk, and it syncs thousands of times.
+pub fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
@@ -60,7 +60,7 @@ pub fn append(log: &Log<Entry>, range: std::ops::RangeInclusive<u64>) {
 
 impl Data {
     pub fn new() -> Self {
-        let dir = folder();
+        let dir = temp_dir();
         let Stores { log, state, snapshots, .. } = open(dir.path()).unwrap();
         append(&log, 1..=30);
         log.save_vote(b"the vote of term 3".to_vec(), Box::new(|result| result.unwrap()));
@@ -84,7 +84,7 @@ impl Data {
         let Stores { log, .. } = open(dir.path()).unwrap();
         append(&log, 52..=60);
         drop(log);
-        let read = folder();
+        let read = temp_dir();
         copy_tree(dir.path(), read.path());
         let mut truth = Truth::read(open(read.path()).unwrap()).unwrap();
         // The next snapshot's newest table is another one each time: it is made at that moment.
@@ -95,9 +95,9 @@ impl Data {
         Self { dir, truth }
     }
 
-    /// A copy of the folder, to be harmed.
+    /// A copy of the directory, to be harmed.
     pub fn copy(&self) -> tempfile::TempDir {
-        let copy = folder();
+        let copy = temp_dir();
         copy_tree(self.dir.path(), copy.path());
         copy
     }
@@ -143,11 +143,11 @@ pub fn copy_tree(from: &Path, to: &Path) {
 /// Every file below `dir`, by its path within it, with its length.
 pub fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
     let mut all = Vec::new();
-    let mut folders = vec![dir.to_path_buf()];
-    while let Some(folder) = folders.pop() {
-        for found in std::fs::read_dir(&folder).unwrap().map(Result::unwrap) {
+    let mut dirs = vec![dir.to_path_buf()];
+    while let Some(next) = dirs.pop() {
+        for found in std::fs::read_dir(&next).unwrap().map(Result::unwrap) {
             if found.path().is_dir() {
-                folders.push(found.path());
+                dirs.push(found.path());
             } else {
                 all.push((found.path().strip_prefix(dir).unwrap().into(), found.metadata().unwrap().len()));
             }
@@ -163,7 +163,7 @@ pub fn flip(path: &Path, at: u64, bit: u8) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// What became of a folder that was harmed.
+/// What became of a directory that was harmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     /// It is refused when it is opened.
@@ -174,11 +174,11 @@ pub enum Outcome {
     Same,
 }
 
-/// Judges a harmed folder: a wrong answer panics.
+/// Judges a harmed directory: a wrong answer panics.
 pub fn judge(dir: &Path, truth: &Truth, harm: &str) -> Outcome {
     let before = contents(dir);
     let report = verify(dir);
-    assert_eq!(contents(dir), before, "{harm}: the check has changed the folder");
+    assert_eq!(contents(dir), before, "{harm}: the check has changed the directory");
     let outcome = match open(dir).map(Truth::read) {
         Ok(Ok(found)) => {
             // Compacted tables have other names: those that have not been are compared.
@@ -228,13 +228,13 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
             let copy = data.copy();
             flip(&copy.path().join(&file), at, bit);
             let outcome = judge(copy.path(), &data.truth, &harm);
-            let folder = file.components().next().unwrap().as_os_str().to_string_lossy().into_owned();
-            *figures.entry((folder, outcome)).or_default() += 1;
+            let dir = file.components().next().unwrap().as_os_str().to_string_lossy().into_owned();
+            *figures.entry((dir, outcome)).or_default() += 1;
         }
     }
     println!("seed {seed}, {flips} flips a file: {figures:?}");
-    for folder in ["log", "state", "snapshots"] {
-        let found = |outcome| figures.get(&(folder.to_owned(), outcome)).copied().unwrap_or(0);
-        assert!(found(Outcome::Refused) + found(Outcome::Caught) > 0, "no flip in {folder} was noticed: {figures:?}");
+    for dir in ["log", "state", "snapshots"] {
+        let found = |outcome| figures.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
+        assert!(found(Outcome::Refused) + found(Outcome::Caught) > 0, "no flip in {dir} was noticed: {figures:?}");
     }
 }

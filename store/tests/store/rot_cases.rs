@@ -1,7 +1,7 @@
-//! A data folder on a disk that lies, one kind of harm at a time.
+//! A data directory on a disk that lies, one kind of harm at a time.
 
 use crate::entry::{Entry, entries};
-use crate::rot::{Data, Outcome, Truth, append, copy_tree, files, flip, folder, judge, open, verify};
+use crate::rot::{Data, Outcome, Truth, append, copy_tree, files, flip, temp_dir, judge, open, verify};
 use crate::world::{World, bootstrap};
 use saltern_store::command::Command;
 use saltern_store::kv::Engine;
@@ -12,22 +12,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-/// The one file below `folder` whose name ends with `ending` and whose content has `needle`, and where it has it.
-fn find(folder: &Path, ending: &str, needle: &[u8]) -> (PathBuf, u64) {
-    let paths = files(folder).into_iter().map(|(path, _)| folder.join(path));
+/// The one file below `dir` whose name ends with `ending` and whose content has `needle`, and where it has it.
+fn find(dir: &Path, ending: &str, needle: &[u8]) -> (PathBuf, u64) {
+    let paths = files(dir).into_iter().map(|(path, _)| dir.join(path));
     let hit = paths.filter(|path| path.to_string_lossy().ends_with(ending)).find_map(|path| {
         let bytes = std::fs::read(&path).unwrap();
         let at = bytes.windows(needle.len()).position(|window| window == needle)?;
         Some((path, at as u64))
     });
-    hit.unwrap_or_else(|| panic!("{needle:?} in no {ending} of {}", folder.display()))
+    hit.unwrap_or_else(|| panic!("{needle:?} in no {ending} of {}", dir.display()))
 }
 
-fn largest(folder: &Path, ending: &str) -> (PathBuf, u64) {
-    let found = files(folder).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(ending));
+fn largest(dir: &Path, ending: &str) -> (PathBuf, u64) {
+    let found = files(dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(ending));
     let (path, len) =
-        found.max_by_key(|(_, len)| *len).unwrap_or_else(|| panic!("no {ending} in {}", folder.display()));
-    (folder.join(path), len)
+        found.max_by_key(|(_, len)| *len).unwrap_or_else(|| panic!("no {ending} in {}", dir.display()));
+    (dir.join(path), len)
 }
 
 #[test]
@@ -116,9 +116,9 @@ fn the_list_of_files_and_its_name() {
     for part in ["log", "state/state-1"] {
         for (name, at) in [("CURRENT", 3), ("MANIFEST", 20)] {
             let copy = data.copy();
-            let folder = copy.path().join(part);
-            let found = files(&folder).into_iter().find(|(path, _)| path.to_string_lossy().starts_with(name));
-            flip(&folder.join(found.unwrap().0), at, 0);
+            let dir = copy.path().join(part);
+            let found = files(&dir).into_iter().find(|(path, _)| path.to_string_lossy().starts_with(name));
+            flip(&dir.join(found.unwrap().0), at, 0);
             assert_eq!(judge(copy.path(), &data.truth, name), Outcome::Refused, "{name} of {part}");
         }
         let copy = data.copy();
@@ -136,14 +136,14 @@ fn the_list_of_files_and_its_name() {
 
 #[test]
 fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
-    let dir = folder();
+    let dir = temp_dir();
     let Stores { log, state, snapshots, .. } = open(dir.path()).unwrap();
     append(&log, 1..=20);
     let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
     world.run(bootstrap()).unwrap();
     world.state.flush().unwrap();
     drop(world);
-    let older = folder();
+    let older = temp_dir();
     copy_tree(&dir.path().join("state"), older.path());
     let Stores { state, .. } = {
         drop((log, snapshots));
@@ -175,8 +175,8 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     let data = Data::new();
     let Stores { snapshots, health, .. } = open(data.dir.path()).unwrap();
     let current = snapshots.current().unwrap();
-    let folder = data.dir.path().join("snapshots").join(&current.manifest.id);
-    let (path, len) = largest(&folder, ".sst");
+    let dir = data.dir.path().join("snapshots").join(&current.manifest.id);
+    let (path, len) = largest(&dir, ".sst");
     let name = path.file_name().unwrap().to_string_lossy().into_owned();
     assert!(snapshots.read_chunk(&current.manifest.id, &name, 0, 100).is_ok());
     flip(&path, len / 2, 1);
@@ -203,9 +203,9 @@ fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
     let mut world = World { state, next, now: LogicalTime::from_unix_micros(crate::world::BEGIN + 1) };
     world.run(Command::Tick).unwrap();
     world.state.flush().unwrap();
-    let folder = data.dir.path().join("state/state-1");
-    for (table, len) in files(&folder).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(".sst")) {
-        let path = folder.join(table);
+    let dir = data.dir.path().join("state/state-1");
+    for (table, len) in files(&dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(".sst")) {
+        let path = dir.join(table);
         flip(&path, len / 10, 3);
         let refused = snapshots.create(&world.state).expect_err(&path.display().to_string());
         assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
@@ -223,7 +223,7 @@ fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
 }
 
 #[test]
-fn a_folder_that_is_open_is_not_checked() {
+fn a_directory_that_is_open_is_not_checked() {
     const DIR: &str = "SALTERN_TEST_CHECK";
     // The lock belongs to a process: a second one looks.
     if let Some(dir) = std::env::var_os(DIR) {
@@ -234,7 +234,7 @@ fn a_folder_that_is_open_is_not_checked() {
     let data = Data::new();
     let stores = open(data.dir.path()).unwrap();
     let mut looks = std::process::Command::new(std::env::current_exe().unwrap());
-    looks.args(["--exact", "rot_cases::a_folder_that_is_open_is_not_checked"]).env(DIR, data.dir.path());
+    looks.args(["--exact", "rot_cases::a_directory_that_is_open_is_not_checked"]).env(DIR, data.dir.path());
     let output = looks.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     drop(stores);
@@ -247,8 +247,8 @@ fn a_folder_that_is_open_is_not_checked() {
 }
 
 #[test]
-fn an_empty_folder_is_sound_and_says_so() {
-    let dir = folder();
+fn an_empty_directory_is_sound_and_says_so() {
+    let dir = temp_dir();
     let report = verify(dir.path());
     assert!(report.is_sound() && report.cause().is_none(), "{report:?}");
     assert!(report.items.iter().all(|item| matches!(item.verdict, Verdict::Absent | Verdict::Sound)), "{report:?}");
@@ -266,7 +266,7 @@ fn an_empty_folder_is_sound_and_says_so() {
 #[test]
 fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
     const LARGE: usize = 400_000;
-    let dir = folder();
+    let dir = temp_dir();
     let Stores { log, health, .. } = open(dir.path()).unwrap();
     let write = |log: &Log<Entry>, index: u64| {
         let (sender, done) = channel();

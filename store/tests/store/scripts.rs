@@ -429,10 +429,10 @@ macro_rules! families {
     ($($family:ident),*) => {
         $(#[test]
         fn $family() {
-            let folder = here("scripts").join(stringify!($family));
-            let mut scripts: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+            let dir = here("scripts").join(stringify!($family));
+            let mut scripts: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
             scripts.sort();
-            assert!(!scripts.is_empty(), "{} is empty", folder.display());
+            assert!(!scripts.is_empty(), "{} is empty", dir.display());
             for script in scripts {
                 goldenscript::run(&mut Stage::new(), &script).unwrap_or_else(|error| panic!("{}: {error}", script.display()));
             }

@@ -173,7 +173,7 @@ fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
     let manifest = snapshots(&source).create(&filled(&source, 1).state).unwrap().manifest;
     let receiving = snapshots(&target);
     let file = target.dir("snapshots").join("making.tmp").join("000007.sst");
-    target.engine.make_folder(file.parent().unwrap()).unwrap();
+    target.engine.make_dir(file.parent().unwrap()).unwrap();
     target.engine.append_file(&file, b"linked a moment ago").unwrap();
     let _begun = receiving.receive(manifest).unwrap();
     assert!(target.engine.file_len(&file).unwrap().is_some(), "it is the engine's");
@@ -192,20 +192,20 @@ fn what_an_interrupted_install_leaves_is_cleared_away() {
         drop(world);
         // Copied, not yet current: the old state stands.
         let (from, next) = (bench.dir("snapshots").join(&made.manifest.id), bench.dir("state").join("state-2"));
-        bench.engine.clone_folder(&from, &next).unwrap();
+        bench.engine.clone_dir(&from, &next).unwrap();
         let state = bench.state();
         assert_eq!(digest(&state), before, "{}", bench.name);
         assert_eq!(bench.engine.list(&bench.dir("state")).unwrap(), ["CURRENT", "state-1"]);
         drop(state);
         // Current, the old one not yet removed: the new state stands.
-        bench.engine.clone_folder(&from, &next).unwrap();
+        bench.engine.clone_dir(&from, &next).unwrap();
         bench.engine.replace_file(&bench.dir("state").join("CURRENT"), &current(2)).unwrap();
         let state = bench.state();
         assert_eq!(digest(&state), before, "{}", bench.name);
         assert_eq!(bench.engine.list(&bench.dir("state")).unwrap(), ["CURRENT", "state-2"]);
-        // A folder without its manifest, and one being made: neither is a snapshot.
+        // A directory without its manifest, and one being made: neither is a snapshot.
         for name in ["making", "00000000000000000009-0000000000000000"] {
-            bench.engine.clone_folder(&from, &bench.dir("snapshots").join(name)).unwrap();
+            bench.engine.clone_dir(&from, &bench.dir("snapshots").join(name)).unwrap();
         }
         let reopened = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
         assert_eq!(reopened.current(), Some(made.clone()));
@@ -223,18 +223,18 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
     let disk = MemoryEngine::new();
     let engine: Arc<dyn Engine> = Arc::new(disk.clone());
     let open = || Tables::open(engine.clone(), Path::new("m/state"), StoreHealth::new()).unwrap();
-    let folder = || Snapshots::open(engine.clone(), Path::new("m/snapshots"), StoreHealth::new()).unwrap();
-    let receiving = folder();
+    let dir = || Snapshots::open(engine.clone(), Path::new("m/snapshots"), StoreHealth::new()).unwrap();
+    let receiving = dir();
     let half = receiving.receive(made.manifest.clone()).unwrap();
     stream(&sending, &half, 500, 3);
     disk.crash();
     // Unsynced pieces are gone, the reception starts with what is there.
-    let receiving = folder();
+    let receiving = dir();
     let half = receiving.receive(made.manifest.clone()).unwrap();
     assert!(stream(&sending, &half, 5000, 1000));
     let received: Snapshot = half.finish().unwrap();
     disk.crash();
-    let receiving = folder();
+    let receiving = dir();
     assert_eq!(receiving.current(), Some(received.clone()));
     let state = open();
     assert_eq!(state.time(), LogicalTime::ZERO);

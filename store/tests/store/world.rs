@@ -1,4 +1,4 @@
-//! Test helpers: engines in temporary folders, proposals, and a state to apply them to.
+//! Test helpers: engines in temporary directories, proposals, and a state to apply them to.
 
 use saltern_store::command::{
     Applied, Command, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand, MinionCommand, Proposal,
@@ -19,20 +19,20 @@ use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordin
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// An engine and a folder for it.
+/// An engine and a directory for it.
 pub struct Bench {
     pub name: &'static str,
     pub engine: Arc<dyn Engine>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Bench {
     pub fn rocks() -> Self {
-        Self { name: "rocks", engine: Arc::new(RocksEngine), folder: tempfile::tempdir().unwrap() }
+        Self { name: "rocks", engine: Arc::new(RocksEngine), dir: tempfile::tempdir().unwrap() }
     }
 
     pub fn memory() -> Self {
-        Self { name: "memory", engine: Arc::new(MemoryEngine::new()), folder: tempfile::tempdir().unwrap() }
+        Self { name: "memory", engine: Arc::new(MemoryEngine::new()), dir: tempfile::tempdir().unwrap() }
     }
 
     pub fn both() -> [Self; 2] {
@@ -40,7 +40,7 @@ impl Bench {
     }
 
     pub fn dir(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     pub fn state(&self) -> Arc<Tables> {
@@ -284,13 +284,13 @@ pub fn bootstrap_at(level: u32) -> Command {
     })
 }
 
-/// What the file CURRENT of a state reads when folder `number` is the live one.
+/// What the file CURRENT of a state reads when directory `number` is the live one.
 pub fn current(number: u64) -> Vec<u8> {
     let name = format!("state-{number}");
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes())).into_bytes()
 }
 
-/// Every row of a folder that a state was opened in, for comparisons: its digest.
+/// Every row of a directory that a state was opened in, for comparisons: its digest.
 pub fn digest(state: &Tables) -> [u8; 32] {
     state.digest().unwrap()
 }

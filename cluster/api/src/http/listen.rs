@@ -55,8 +55,8 @@ pub fn bind_tcp(address: SocketAddr) -> Result<TcpListener, ListenError> {
 /// credentials, so a user without it gets an explanation.
 pub async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
     let refuse = |source| ListenError::Socket { path: path.into(), source };
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(refuse)?;
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir).map_err(refuse)?;
     }
     match std::fs::symlink_metadata(path) {
         Ok(metadata) if !metadata.file_type().is_socket() => return Err(ListenError::NotASocket { path: path.into() }),

@@ -193,7 +193,7 @@ fn readiness_names_what_is_missing() {
     let room = |free_bytes| DiskSpace {
         master: saltern_wire::MasterId(1),
         name: "m1".into(),
-        folder: "/var/lib/saltern".into(),
+        dir: "/var/lib/saltern".into(),
         free_bytes,
         reserve_bytes: 1 << 30,
     };
@@ -219,9 +219,9 @@ fn readiness_names_what_is_missing() {
 
 #[tokio::test]
 async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("run/master.sock");
-    let first = bind_unix(&path).await.expect("made, with its folder");
+    let first = bind_unix(&path).await.expect("made, with its directory");
     let taken = bind_unix(&path).await.expect_err("it is in use").to_string();
     assert!(taken.contains("another process"), "{taken}");
     drop(first);
@@ -247,7 +247,7 @@ async fn a_used_port_is_named() {
 /// A process with as many connections as it may have is told so at the next one.
 #[tokio::test]
 async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("master.sock");
     let unix = bind_unix(&path).await.expect("made");
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
@@ -292,7 +292,7 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
 
 #[tokio::test]
 async fn the_socket_serves_its_own_user_and_stops_when_told() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("master.sock");
     let listener = bind_unix(&path).await.expect("made");
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());

@@ -1,4 +1,4 @@
-//! Files and pillar trees: environments, what is in their revisions, and pushes of folders.
+//! Files and pillar trees: environments, what is in their revisions, and pushes of directories.
 
 use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, Query, HttpError};
@@ -61,10 +61,10 @@ pub struct PageQuery {
     after: String,
 }
 
-/// Describes a pushed folder.
+/// Describes a pushed directory.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct PushQuery {
-    /// Git's id of the folder.
+    /// Git's id of the directory.
     files: ObjectId,
     /// The blob that lists modes other than 644 and 755, in lines such as `600 ssh/key`.
     modes: Option<ObjectId>,

@@ -191,7 +191,7 @@ impl Api {
             authenticator: Authenticator::new(token, own_uid)
                 .over(Arc::new(node.truth.clone()))
                 .paced(Arc::clone(&node.io.clock)),
-            reports: Reports::in_folder(Arc::clone(&node.io.disk), node.data_dir()),
+            reports: Reports::in_dir(Arc::clone(&node.io.disk), node.data_dir()),
             history: History::default(),
             streams: FairBudget::new(STREAMS_MAX),
             reads: FairSemaphore::new(READS_MAX, READS_WAITING_MAX),

@@ -50,10 +50,10 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/v1/files/list", files::list, "The files of a revision").role(Viewer),
         Route::get("/v1/files/content", files::content, "One file").role(Viewer).streams("application/octet-stream"),
         Route::get("/v1/files/diff", files::diff, "What changed between two revisions").role(Viewer),
-        Route::post("/v1/files/offer", files::offer, "Which objects the push of a folder has to bring").role(Operator),
-        Route::post("/v1/files/push", files::push, "Push a folder").role(Operator).streams("application/json"),
+        Route::post("/v1/files/offer", files::offer, "Which objects the push of a directory has to bring").role(Operator),
+        Route::post("/v1/files/push", files::push, "Push a directory").role(Operator).streams("application/json"),
         Route::post("/v1/files/remove", files::remove, "Remove an environment, or sources of it").role(Operator),
-        Route::post("/v1/files/update", files::update, "Read folders and remotes now, and list what went wrong")
+        Route::post("/v1/files/update", files::update, "Read directories and remotes now, and list what went wrong")
             .role(Operator)
             .streams("application/json"),
         Route::post("/v1/moves", moves::ask, "Have minions work through another master"),

@@ -218,7 +218,7 @@ fn backup_plan(keys: &MasterKeys) -> Result<Option<BackupPlan>, ConfigError> {
             "backup_every_seconds and backup_keep are at least 1: leave `backup_dir` out for none",
         );
     }
-    Ok(Some(BackupPlan { folder: dir.clone(), every, keep }))
+    Ok(Some(BackupPlan { dir: dir.clone(), every, keep }))
 }
 
 /// Returns the settings of a new cluster: the defaults, with the `configured` ones applied.

@@ -1,4 +1,4 @@
-//! The keys that name folders and remotes of files and pillar.
+//! The keys that name directories and remotes of files and pillar.
 
 use crate::keys::MasterKeys;
 use crate::sources::{RemoteEntry, RemoteOptions, SourcesConfig};

@@ -1,4 +1,4 @@
-//! The folders and remotes that a master follows, under Salt's keys.
+//! The directories and remotes that a master follows, under Salt's keys.
 
 mod remote;
 
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// `file_roots` or `pillar_roots`: the folders of each environment.
+/// `file_roots` or `pillar_roots`: the directories of each environment.
 pub type Roots = BTreeMap<Environment, Vec<PathBuf>>;
 
 /// An item of `fileserver_backend`.
@@ -29,13 +29,13 @@ pub enum Backend {
 /// What a master's file says of sources.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourcesConfig {
-    /// The order of folders and remotes of files; folders first if it is empty.
+    /// The order of directories and remotes of files; directories first if it is empty.
     pub fileserver_backend: Vec<Backend>,
-    /// Watched folders of files.
+    /// Watched directories of files.
     pub file_roots: Roots,
-    /// Watched folders of pillar.
+    /// Watched directories of pillar.
     pub pillar_roots: Roots,
-    /// Globs of paths in watched folders that are left out.
+    /// Globs of paths in watched directories that are left out.
     pub file_ignore_glob: Vec<String>,
     /// Files and directories outside `file_roots` that its links may lead to.
     pub file_link_targets: Vec<PathBuf>,
@@ -65,9 +65,9 @@ impl SourcesConfig {
                 return Err(format!("{key} has no effect: add `{name}` to fileserver_backend"));
             }
         }
-        let mut folders = self.file_roots.values().chain(self.pillar_roots.values()).flatten();
-        if let Some(folder) = folders.find(|folder| folder.is_relative() || folder.to_string_lossy().contains('*')) {
-            return Err(format!("{} cannot be watched: name a folder by its absolute path", folder.display()));
+        let mut dirs = self.file_roots.values().chain(self.pillar_roots.values()).flatten();
+        if let Some(dir) = dirs.find(|dir| dir.is_relative() || dir.to_string_lossy().contains('*')) {
+            return Err(format!("{} cannot be watched: name a directory by its absolute path", dir.display()));
         }
         for tree in TreeKind::ALL {
             let Links { roots, targets, option } = self.links(tree);
@@ -115,7 +115,7 @@ impl SourcesConfig {
     pub fn rank(&self, tree: TreeKind, kind: SourceKind, index: usize) -> u32 {
         let remotes_first = tree == TreeKind::Files && self.fileserver_backend.first() == Some(&Backend::Gitfs);
         let group = match kind {
-            SourceKind::Folder => 0,
+            SourceKind::Directory => 0,
             SourceKind::Push => 1,
             SourceKind::Remote if remotes_first => 2,
             SourceKind::Roots => 3,

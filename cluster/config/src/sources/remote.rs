@@ -31,9 +31,9 @@ pub struct RemoteOptions {
     pub name: Option<String>,
     /// The branch or tag of the environment `base`; otherwise `master`, or else `main`.
     pub base: Option<String>,
-    /// The folder of the repository that is served.
+    /// The directory of the repository that is served.
     pub root: Option<String>,
-    /// Where that folder appears.
+    /// Where that directory appears.
     pub mountpoint: Option<String>,
     /// Environments that have a ref, root or mountpoint of their own.
     pub saltenv: BTreeMap<Environment, Location>,

@@ -70,7 +70,7 @@ pub struct Inventory {
     pub held: BTreeSet<ObjectId>,
     /// What keeps it from holding more.
     pub trouble: Option<String>,
-    /// What keeps it from following its folders and remotes.
+    /// What keeps it from following its directories and remotes.
     pub problems: Vec<String>,
     /// A digest of the remotes in its configuration, if it has any.
     pub remotes: Option<ObjectId>,

@@ -98,7 +98,7 @@ pub enum Request {
     Quarantined(String),
     /// The asking master lost its data and wants to come back under a fresh id.
     Rejoin(Box<RejoinRequest>),
-    /// Has the leader ever sent entries to this master, or is it more than a joiner? Asked by a master whose data folder holds
+    /// Has the leader ever sent entries to this master, or is it more than a joiner? Asked by a master whose data directory holds
     /// nothing, before it takes any part. Passed on to the leader; replied by [`Response::Known`].
     Known {
         /// Which master.

@@ -1,4 +1,4 @@
-//! A master's identity, and what it knows before it reaches a peer: the small files in its data folder.
+//! A master's identity, and what it knows before it reaches a peer: the small files in its data directory.
 //!
 //! | file | holds |
 //! |---|---|
@@ -10,9 +10,9 @@
 //! | `master.json` | everything public: cluster, id, name, endpoints, certificate, master list. Written last |
 //! | `directory.json` | the newest master list that this master has applied, for the day on which its tables cannot be read |
 //!
-//! **Invariant.** A folder without `master.json` belongs to no master: a process that is killed half way through writing leaves a
-//! folder that counts as empty. With it, every file is there and fits the others, or [`Credentials::load`] says which does
-//! not. Files have mode 0600 and the folder 0700, which is the business of [`Disk`].
+//! **Invariant.** A directory without `master.json` belongs to no master: a process that is killed half way through writing leaves a
+//! directory that counts as empty. With it, every file is there and fits the others, or [`Credentials::load`] says which does
+//! not. Files have mode 0600 and the directory 0700, which is the business of [`Disk`].
 
 use super::ring::{Keyring, SHARES_FILE};
 use super::{PkiError, certificate_from_pem, certified_key, peer_master_id};
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Everything public about this master; the file whose presence makes the folder a master's.
+/// Everything public about this master; the file whose presence makes the directory a master's.
 pub const MASTER_FILE: &str = "master.json";
 const IDENTITY_FILE: &str = "identity.key";
 const SECRET_FILE: &str = "state.secret";
@@ -82,14 +82,14 @@ pub struct Credentials {
     pub master_list: Signed<MasterList>,
 }
 
-/// Why a data folder gives no credentials.
+/// Why a data directory gives no credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// Neither `init` nor `join` has completed here.
-    #[error("{folder} holds no master: run `saltern-master init` for a new cluster or `saltern-master join`")]
+    #[error("{dir} holds no master: run `saltern-master init` for a new cluster or `saltern-master join`")]
     Absent {
-        /// The data folder.
-        folder: PathBuf,
+        /// The data directory.
+        dir: PathBuf,
     },
     /// A file cannot be read or written.
     #[error("{source}")]
@@ -100,7 +100,7 @@ pub enum CredentialsError {
         source: std::io::Error,
     },
     /// A file is missing, damaged, or belongs to another master.
-    #[error("{path}: {cause}; restore the file, or empty the folder and join the cluster again under a new id")]
+    #[error("{path}: {cause}; restore the file, or empty the directory and join the cluster again under a new id")]
     Malformed {
         /// Which file.
         path: PathBuf,
@@ -146,25 +146,25 @@ struct MasterFile {
 const FORMAT: u32 = 1;
 
 impl Credentials {
-    /// Reads and checks a data folder.
-    pub fn load(disk: &dyn Disk, folder: &Path) -> Result<Self, CredentialsError> {
-        let text = |name: &str| read_text(disk, folder, name);
+    /// Reads and checks a data directory.
+    pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Self, CredentialsError> {
+        let text = |name: &str| read_text(disk, dir, name);
         let Some(master_json) = text(MASTER_FILE)? else {
-            return Err(CredentialsError::Absent { folder: folder.into() });
+            return Err(CredentialsError::Absent { dir: dir.into() });
         };
         let file: MasterFile = serde_json::from_str(&master_json)
-            .map_err(|error| malformed(folder, MASTER_FILE, format!("it is not this build's format: {error}")))?;
+            .map_err(|error| malformed(dir, MASTER_FILE, format!("it is not this build's format: {error}")))?;
         if file.format > FORMAT {
             let cause = format!("it has format {}, this build reads up to {FORMAT}: upgrade this machine", file.format);
-            return Err(malformed(folder, MASTER_FILE, cause));
+            return Err(malformed(dir, MASTER_FILE, cause));
         }
-        let required = |name: &str| text(name)?.ok_or_else(|| malformed(folder, name, "the file is missing".into()));
-        let identity = Identity::from_seed(*secret(folder, IDENTITY_FILE, &Zeroizing::new(required(IDENTITY_FILE)?))?);
-        let state_secret = secret(folder, SECRET_FILE, &Zeroizing::new(required(SECRET_FILE)?))?;
+        let required = |name: &str| text(name)?.ok_or_else(|| malformed(dir, name, "the file is missing".into()));
+        let identity = Identity::from_seed(*secret(dir, IDENTITY_FILE, &Zeroizing::new(required(IDENTITY_FILE)?))?);
+        let state_secret = secret(dir, SECRET_FILE, &Zeroizing::new(required(SECRET_FILE)?))?;
         let ca_certificate_pem = required(CA_FILE)?;
         let tls_certificate_pem = required(TLS_FILE)?;
         let pem = |name: &str, text: &str| {
-            certificate_from_pem(name, text).map_err(|error: PkiError| malformed(folder, name, error.to_string()))
+            certificate_from_pem(name, text).map_err(|error: PkiError| malformed(dir, name, error.to_string()))
         };
         let unread = |(path, cause)| CredentialsError::Malformed { path, cause };
         let mut credentials = Self {
@@ -181,13 +181,13 @@ impl Credentials {
             ca_certificate_pem,
             tls_certificate: pem(TLS_FILE, &tls_certificate_pem)?,
             tls_certificate_pem,
-            ring: Keyring::load(&state_secret, disk, folder).map_err(unread)?,
-            shares: Keyring::load_shares(disk, folder).map_err(unread)?,
+            ring: Keyring::load(&state_secret, disk, dir).map_err(unread)?,
+            shares: Keyring::load_shares(disk, dir).map_err(unread)?,
             state_secret,
             master_list: file.master_list,
         };
-        credentials.check().map_err(|(name, cause)| malformed(folder, name, cause))?;
-        match credentials.kept_master_list(disk, folder) {
+        credentials.check().map_err(|(name, cause)| malformed(dir, name, cause))?;
+        match credentials.kept_master_list(disk, dir) {
             Ok(kept) => credentials.master_list = kept.unwrap_or(credentials.master_list),
             Err(error) => tracing::warn!(cause = error.to_string(), "the saved master list is ignored"),
         }
@@ -195,9 +195,9 @@ impl Credentials {
     }
 
     /// Keeps `master_list` beside the credentials, durably. The caller has verified it.
-    pub fn keep_master_list(disk: &dyn Disk, folder: &Path, master_list: &Signed<MasterList>) -> std::io::Result<()> {
+    pub fn keep_master_list(disk: &dyn Disk, dir: &Path, master_list: &Signed<MasterList>) -> std::io::Result<()> {
         let text = serde_json::to_string(master_list).map_err(std::io::Error::other)?;
-        disk.replace(&folder.join(MASTER_LIST_FILE), format!("{text}\n").as_bytes())
+        disk.replace(&dir.join(MASTER_LIST_FILE), format!("{text}\n").as_bytes())
     }
 
     /// Returns the saved list of masters, if there is one and it is newer than the one in use.
@@ -206,14 +206,14 @@ impl Credentials {
     pub fn kept_master_list(
         &self,
         disk: &dyn Disk,
-        folder: &Path,
+        dir: &Path,
     ) -> Result<Option<Signed<MasterList>>, KeptMasterListError> {
-        let Some(text) = read_text(disk, folder, MASTER_LIST_FILE)? else {
+        let Some(text) = read_text(disk, dir, MASTER_LIST_FILE)? else {
             return Ok(None);
         };
 
         let invalid = |error: &dyn fmt::Display| KeptMasterListError::Invalid {
-            path: folder.join(MASTER_LIST_FILE),
+            path: dir.join(MASTER_LIST_FILE),
             cause: error.to_string(),
         };
         let kept: Signed<MasterList> = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
@@ -222,8 +222,8 @@ impl Credentials {
         Ok(Some(kept).filter(|_| listed.replaces(&held)))
     }
 
-    /// Writes the data folder, [`MASTER_FILE`] last. On an error nothing of it stays behind.
-    pub fn store(&self, disk: &dyn Disk, folder: &Path) -> Result<(), CredentialsError> {
+    /// Writes the data directory, [`MASTER_FILE`] last. On an error nothing of it stays behind.
+    pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), CredentialsError> {
         let file = MasterFile {
             format: FORMAT,
             cluster: self.cluster,
@@ -237,7 +237,7 @@ impl Credentials {
             master_list: self.master_list.clone(),
         };
         let public =
-            serde_json::to_string_pretty(&file).map_err(|error| malformed(folder, MASTER_FILE, error.to_string()))?;
+            serde_json::to_string_pretty(&file).map_err(|error| malformed(dir, MASTER_FILE, error.to_string()))?;
         let identity = Zeroizing::new(hex::encode(self.identity.seed().as_slice()));
         let state_secret = Zeroizing::new(hex::encode(self.state_secret.as_slice()));
         let contents = [
@@ -248,27 +248,27 @@ impl Credentials {
             public.as_str(),
         ];
         let write = |name: &&'static str, content: &str| {
-            let path = folder.join(name);
+            let path = dir.join(name);
             let written = disk.replace(&path, format!("{}\n", content.trim_end()).as_bytes());
             written.map_err(|source| CredentialsError::Io { path, source })
         };
-        let shares = self.shares.store(disk, folder);
+        let shares = self.shares.store(disk, dir);
         let stored = shares
-            .map_err(|source| CredentialsError::Io { path: folder.join(SHARES_FILE), source })
+            .map_err(|source| CredentialsError::Io { path: dir.join(SHARES_FILE), source })
             .and_then(|()| FILES.iter().zip(contents).try_for_each(|(name, content)| write(name, content)));
         if stored.is_err() {
             for written in FILES.iter().chain([&SHARES_FILE]) {
                 // The first error is the one to report; a file that cannot be removed has no marker beside it.
-                let _ = disk.remove(&folder.join(written));
+                let _ = disk.remove(&dir.join(written));
             }
         }
         stored
     }
 
     /// Where secrets that this master is given are kept from now on.
-    pub fn keep_in(&self, disk: &Arc<dyn Disk>, folder: &Path) {
-        self.ring.keep_in(Arc::clone(disk), folder);
-        self.shares.keep_in(Arc::clone(disk), folder);
+    pub fn keep_in(&self, disk: &Arc<dyn Disk>, dir: &Path) {
+        self.ring.keep_in(Arc::clone(disk), dir);
+        self.shares.keep_in(Arc::clone(disk), dir);
     }
 
     /// What minions and joiners pin.
@@ -310,13 +310,13 @@ pub fn keep_identity(disk: &dyn Disk, path: &Path, identity: &Identity) -> std::
 }
 
 /// Reads what [`keep_identity`] wrote; `None` if there is nothing.
-pub fn kept_identity(disk: &dyn Disk, folder: &Path, name: &str) -> Result<Option<Identity>, CredentialsError> {
-    let Some(text) = read_text(disk, folder, name)? else { return Ok(None) };
-    Ok(Some(Identity::from_seed(*secret(folder, name, &Zeroizing::new(text))?)))
+pub fn kept_identity(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<Identity>, CredentialsError> {
+    let Some(text) = read_text(disk, dir, name)? else { return Ok(None) };
+    Ok(Some(Identity::from_seed(*secret(dir, name, &Zeroizing::new(text))?)))
 }
 
-fn read_text(disk: &dyn Disk, folder: &Path, name: &str) -> Result<Option<String>, CredentialsError> {
-    let path = folder.join(name);
+fn read_text(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<String>, CredentialsError> {
+    let path = dir.join(name);
     match disk.read(&path, FILE_BYTES_MAX) {
         Ok(None) => Ok(None),
         Ok(Some(bytes)) => String::from_utf8(bytes)
@@ -327,13 +327,13 @@ fn read_text(disk: &dyn Disk, folder: &Path, name: &str) -> Result<Option<String
 }
 
 /// 32 bytes from 64 hexadecimal digits; the error never repeats them.
-fn secret(folder: &Path, name: &str, text: &str) -> Result<Zeroizing<[u8; 32]>, CredentialsError> {
+fn secret(dir: &Path, name: &str, text: &str) -> Result<Zeroizing<[u8; 32]>, CredentialsError> {
     let mut bytes = Zeroizing::new([0; 32]);
     hex::decode_to_slice(text.trim(), bytes.as_mut_slice())
-        .map_err(|_| malformed(folder, name, "it does not hold 64 hexadecimal digits".into()))?;
+        .map_err(|_| malformed(dir, name, "it does not hold 64 hexadecimal digits".into()))?;
     Ok(bytes)
 }
 
-fn malformed(folder: &Path, name: &str, cause: String) -> CredentialsError {
-    CredentialsError::Malformed { path: folder.join(name), cause }
+fn malformed(dir: &Path, name: &str, cause: String) -> CredentialsError {
+    CredentialsError::Malformed { path: dir.join(name), cause }
 }

@@ -19,15 +19,15 @@ use saltern_wire::io::Disk;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The private key and the certificates behind it, PEM, in the data folder.
+/// The private key and the certificates behind it, PEM, in the data directory.
 pub const PAGE_FILE: &str = "page.pem";
 
 /// Longest such file, in bytes: a chain of a few certificates.
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The key and the chain for browsers, made for `hosts` if there is none yet.
-pub fn certificate(disk: &dyn Disk, folder: &Path, hosts: &[String]) -> Result<Arc<CertifiedKey>, PkiError> {
-    let path = folder.join(PAGE_FILE);
+pub fn certificate(disk: &dyn Disk, dir: &Path, hosts: &[String]) -> Result<Arc<CertifiedKey>, PkiError> {
+    let path = dir.join(PAGE_FILE);
     let wrong = |cause: String| PkiError::Pem { what: path.display().to_string(), cause };
     let held = disk.read(&path, PAGE_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
     let pem = match held {
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_page_is_made_once_and_what_an_operator_puts_there_stays() {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let hosts = ["m1.example.org".to_owned(), "127.0.0.1".to_owned()];
         let made = certificate(&SystemDisk, home.path(), &hosts).expect("made");
         let again = certificate(&SystemDisk, home.path(), &["other".to_owned()]).expect("held");

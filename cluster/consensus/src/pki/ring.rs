@@ -125,30 +125,30 @@ impl Keyring {
         Arc::new(Self { kept: Mutex::new(kept), file, home: OnceLock::new() })
     }
 
-    /// Adds what `folder` holds besides.
-    pub fn load(secret: &Zeroizing<[u8; 32]>, disk: &dyn Disk, folder: &Path) -> Result<Arc<Self>, (PathBuf, String)> {
-        let mut kept = read(disk, &folder.join(RING_FILE))?;
+    /// Adds what `dir` holds besides.
+    pub fn load(secret: &Zeroizing<[u8; 32]>, disk: &dyn Disk, dir: &Path) -> Result<Arc<Self>, (PathBuf, String)> {
+        let mut kept = read(disk, &dir.join(RING_FILE))?;
         if kept.iter().all(|held| held.secret != *secret) {
             kept.insert(0, Kept { epoch: 0, secret: secret.clone() });
         }
         Ok(Self::of(kept, RING_FILE))
     }
 
-    /// The shares of the CA's key that `folder` holds.
-    pub fn load_shares(disk: &dyn Disk, folder: &Path) -> Result<Arc<Self>, (PathBuf, String)> {
-        Ok(Self::of(read(disk, &folder.join(SHARES_FILE))?, SHARES_FILE))
+    /// The shares of the CA's key that `dir` holds.
+    pub fn load_shares(disk: &dyn Disk, dir: &Path) -> Result<Arc<Self>, (PathBuf, String)> {
+        Ok(Self::of(read(disk, &dir.join(SHARES_FILE))?, SHARES_FILE))
     }
 
-    /// Writes everything into a folder that is being made. What another master left there goes.
-    pub fn store(&self, disk: &dyn Disk, folder: &Path) -> std::io::Result<()> {
-        let (kept, path) = (self.kept.lock().clone(), folder.join(self.file));
+    /// Writes everything into a directory that is being made. What another master left there goes.
+    pub fn store(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
+        let (kept, path) = (self.kept.lock().clone(), dir.join(self.file));
         if kept.is_empty() { disk.remove(&path) } else { disk.replace(&path, render(&kept).as_bytes()) }
     }
 
     /// Where secrets are kept from now on. Before, nothing is kept.
-    pub fn keep_in(&self, disk: Arc<dyn Disk>, folder: &Path) {
-        // A second home would be the same one: there is one folder a process.
-        let _ = self.home.set((disk, folder.into()));
+    pub fn keep_in(&self, disk: Arc<dyn Disk>, dir: &Path) {
+        // A second home would be the same one: there is one directory a process.
+        let _ = self.home.set((disk, dir.into()));
     }
 
     /// The state secret that is in force: the one that opens the truth's check. `None` if this master does not hold it.
@@ -194,8 +194,8 @@ impl Keyring {
             // The oldest goes; the one in force is among the newest.
             next.remove(0);
         }
-        if let Some((disk, folder)) = self.home.get() {
-            disk.replace(&folder.join(self.file), render(&next).as_bytes())?;
+        if let Some((disk, dir)) = self.home.get() {
+            disk.replace(&dir.join(self.file), render(&next).as_bytes())?;
         }
         *kept = next;
         Ok(())
@@ -206,8 +206,8 @@ impl Keyring {
         let mut kept = self.kept.lock();
         let next: Vec<Kept> = kept.iter().filter(|held| stays(held.epoch)).cloned().collect();
         if next.len() < kept.len() {
-            if let Some((disk, folder)) = self.home.get() {
-                disk.replace(&folder.join(self.file), render(&next).as_bytes())?;
+            if let Some((disk, dir)) = self.home.get() {
+                disk.replace(&dir.join(self.file), render(&next).as_bytes())?;
             }
             *kept = next;
         }
@@ -216,8 +216,8 @@ impl Keyring {
 
     /// Makes the file with the secret in force say what is. Harmless to repeat; writes only if it says something else.
     pub fn note_in_force(&self, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
-        let Some((disk, folder)) = self.home.get() else { return Ok(()) };
-        let path = folder.join(SECRET_FILE);
+        let Some((disk, dir)) = self.home.get() else { return Ok(()) };
+        let path = dir.join(SECRET_FILE);
         let text = Zeroizing::new(format!("{}\n", hex::encode(secret.as_slice())));
         let held = Zeroizing::new(disk.read(&path, RING_BYTES_MAX)?.unwrap_or_default());
         if held.as_slice() == text.as_bytes() {
@@ -225,7 +225,7 @@ impl Keyring {
         }
         // What the file held is in the ring's file before it is overwritten here.
         let all = self.kept.lock().clone();
-        disk.replace(&folder.join(RING_FILE), render(&all).as_bytes())?;
+        disk.replace(&dir.join(RING_FILE), render(&all).as_bytes())?;
         disk.replace(&path, text.as_bytes())
     }
 }
@@ -272,21 +272,21 @@ mod tests {
 
     #[test]
     fn shares_of_before_are_gone_from_the_disk_as_well() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let disk: Arc<dyn Disk> = Arc::new(saltern_pubsub::disk::SystemDisk);
         let (first, second) = (Share::whole(&secret(1)), Share::whole(&secret(2)));
         let ring = Keyring::of_shares(Some((1, &first)));
-        ring.store(&*disk, folder.path()).expect("written");
-        ring.keep_in(Arc::clone(&disk), folder.path());
+        ring.store(&*disk, dir.path()).expect("written");
+        ring.keep_in(Arc::clone(&disk), dir.path());
         ring.keep(2, &second.to_bytes()).expect("kept");
-        let held = |number| Keyring::load_shares(&*disk, folder.path()).expect("read").candidate(number);
+        let held = |number| Keyring::load_shares(&*disk, dir.path()).expect("read").candidate(number);
         assert_eq!((held(1), held(2)), (Some(first.to_bytes()), Some(second.to_bytes())));
         ring.retain(&|number| number >= 2).expect("forgotten");
         assert_eq!((held(1), held(2), ring.candidate(1)), (None, Some(second.to_bytes()), None));
-        let text = std::fs::read_to_string(folder.path().join(SHARES_FILE)).expect("there");
+        let text = std::fs::read_to_string(dir.path().join(SHARES_FILE)).expect("there");
         assert!(!text.contains(&hex::encode(first.to_bytes().as_slice())), "{text}");
-        Keyring::of_shares(None).store(&*disk, folder.path()).expect("a fresh master holds none");
-        assert!(!folder.path().join(SHARES_FILE).exists());
+        Keyring::of_shares(None).store(&*disk, dir.path()).expect("a fresh master holds none");
+        assert!(!dir.path().join(SHARES_FILE).exists());
     }
 
     #[test]
@@ -312,20 +312,20 @@ mod tests {
 
     #[test]
     fn a_master_killed_at_any_step_finds_every_secret_again() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let disk: Arc<dyn Disk> = Arc::new(saltern_pubsub::disk::SystemDisk);
-        disk.replace(&folder.path().join(SECRET_FILE), format!("{}\n", hex::encode([1; 32])).as_bytes())
+        disk.replace(&dir.path().join(SECRET_FILE), format!("{}\n", hex::encode([1; 32])).as_bytes())
             .expect("written");
         let ring = Keyring::new(&secret(1));
-        ring.keep_in(Arc::clone(&disk), folder.path());
+        ring.keep_in(Arc::clone(&disk), dir.path());
         ring.keep(1, &secret(2)).expect("kept");
         // Killed here: the file with the one in force still has the old one.
-        let again = Keyring::load(&secret(1), &*disk, folder.path()).expect("read");
+        let again = Keyring::load(&secret(1), &*disk, dir.path()).expect("read");
         assert_eq!(again.in_force(&ca_under(2)), Some(secret(2)));
-        again.keep_in(Arc::clone(&disk), folder.path());
+        again.keep_in(Arc::clone(&disk), dir.path());
         again.note_in_force(&secret(2)).expect("noted");
         // Killed here: the old one is only in the ring's file.
-        let again = Keyring::load(&secret(2), &*disk, folder.path()).expect("read");
+        let again = Keyring::load(&secret(2), &*disk, dir.path()).expect("read");
         assert_eq!((again.in_force(&ca_under(2)), again.in_force(&ca_under(1))), (Some(secret(2)), Some(secret(1))));
     }
 

@@ -180,14 +180,14 @@ fn what_is_signed_elsewhere_makes_the_same_certificate() {
     assert_eq!(bearer.tls_certificate_pem(&ca.public_key(), &|_| signature).expect("issued"), one.tls_certificate_pem);
 }
 
-/// A folder in memory whose writes can be made to fail.
+/// A directory in memory whose writes can be made to fail.
 #[derive(Default)]
-struct Folder {
+struct Directory {
     files: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
     full_at: Option<&'static str>,
 }
 
-impl Disk for Folder {
+impl Disk for Directory {
     fn read(&self, path: &Path, _bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
         Ok(self.files.lock().get(path).cloned())
     }
@@ -206,23 +206,23 @@ impl Disk for Folder {
         self.files.lock().remove(path);
         Ok(())
     }
-    fn list(&self, _folder: &Path) -> io::Result<Vec<String>> {
+    fn list(&self, _dir: &Path) -> io::Result<Vec<String>> {
         let name = |path: &PathBuf| path.file_name().map(|name| name.to_string_lossy().into_owned());
         Ok(self.files.lock().keys().filter_map(name).collect())
     }
-    fn make_folder(&self, _folder: &Path) -> io::Result<()> {
+    fn make_dir(&self, _dir: &Path) -> io::Result<()> {
         Ok(())
     }
 }
 
 #[test]
 fn what_is_stored_is_loaded_and_nothing_else() {
-    let disk = Folder::default();
-    let folder = Path::new("data");
-    assert!(matches!(Credentials::load(&disk, folder), Err(credentials::CredentialsError::Absent { .. })));
+    let disk = Directory::default();
+    let dir = Path::new("data");
+    assert!(matches!(Credentials::load(&disk, dir), Err(credentials::CredentialsError::Absent { .. })));
     let one = credentials(&authority(1), 1);
-    one.store(&disk, folder).expect("stored");
-    let loaded = Credentials::load(&disk, folder).expect("loaded");
+    one.store(&disk, dir).expect("stored");
+    let loaded = Credentials::load(&disk, dir).expect("loaded");
     assert_eq!((loaded.master, loaded.cluster, &loaded.name), (one.master, one.cluster, &one.name));
     assert_eq!(loaded.identity.public_key(), one.identity.public_key());
     assert_eq!((&loaded.master_list, &loaded.certificate), (&one.master_list, &one.certificate));
@@ -237,12 +237,12 @@ fn what_is_stored_is_loaded_and_nothing_else() {
         ("state.secret", Some("abc".into())),
         ("state.secret", None),
     ] {
-        one.store(&disk, folder).expect("stored");
+        one.store(&disk, dir).expect("stored");
         match content {
-            Some(content) => disk.replace(&folder.join(name), content.as_bytes()).expect("replaced"),
-            None => disk.remove(&folder.join(name)).expect("removed"),
+            Some(content) => disk.replace(&dir.join(name), content.as_bytes()).expect("replaced"),
+            None => disk.remove(&dir.join(name)).expect("removed"),
         }
-        let error = Credentials::load(&disk, folder).expect_err(name).to_string();
+        let error = Credentials::load(&disk, dir).expect_err(name).to_string();
         assert!(error.starts_with(&format!("data/{name}: ")) && error.lines().count() == 1, "{error}");
         assert!(!error.contains("6666"), "a secret is in {error}");
     }
@@ -251,7 +251,7 @@ fn what_is_stored_is_loaded_and_nothing_else() {
 #[test]
 fn a_full_disk_leaves_no_trace() {
     for full_at in credentials::FILES {
-        let disk = Folder { full_at: Some(full_at), ..Folder::default() };
+        let disk = Directory { full_at: Some(full_at), ..Directory::default() };
         let error = credentials(&authority(1), 1).store(&disk, Path::new("data")).expect_err("full");
         assert!(error.to_string().contains(full_at), "{error}");
         assert_eq!(disk.list(Path::new("data")).expect("listed"), [""; 0]);

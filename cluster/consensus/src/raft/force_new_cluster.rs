@@ -142,7 +142,7 @@ pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), ForceNewCluster
     })
 }
 
-/// Begins a log behind what `state` holds, in a folder that has none.
+/// Begins a log behind what `state` holds, in a directory that has none.
 pub fn begin(log: &Log<LogRecord>, state: &Tables) -> Result<(), ForceNewClusterError> {
     let position = state.position().ok_or_else(|| ForceNewClusterError::Unreadable {
         what: "the position of the state".into(),

@@ -1,4 +1,4 @@
-//! The replicated log, by openraft: the only folder that knows its name.
+//! The replicated log, by openraft: the only directory that knows its name.
 //!
 //! ```text
 //!   truth ──propose──▶ Group ──▶ openraft core ──▶ log      (store::Log, group commit)

@@ -32,7 +32,7 @@ const KEEP: Duration = Duration::from_secs(30 * 60);
 #[derive(Clone)]
 pub(super) struct LargeFiles {
     files: Files,
-    folder: PathBuf,
+    dir: PathBuf,
     plain: Arc<Recent<Plain>>,
     writers: Arc<Semaphore>,
     tasks: TaskTracker,
@@ -54,9 +54,9 @@ struct Writer {
 }
 
 impl LargeFiles {
-    pub(super) fn new(files: Files, folder: &Path, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
+    pub(super) fn new(files: Files, dir: &Path, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
         let (plain, writers) = (Arc::new(Recent::new(BYTES_MAX)), Arc::new(Semaphore::new(WRITERS_MAX)));
-        Self { files, folder: folder.into(), plain, writers, tasks: tasks.clone(), stop: stop.clone() }
+        Self { files, dir: dir.into(), plain, writers, tasks: tasks.clone(), stop: stop.clone() }
     }
 
     /// Some bytes of the blob `id`, which has `size` in all.
@@ -73,7 +73,7 @@ impl LargeFiles {
         if room.free_bytes.saturating_sub(size) < room.reserve_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let (file, (tell, written)) = (Arc::new(tempfile::tempfile_in(&self.folder)?), watch::channel(0));
+        let (file, (tell, written)) = (Arc::new(tempfile::tempfile_in(&self.dir)?), watch::channel(0));
         let writer = Writer { file: Arc::clone(&file), written: tell, stop: self.stop.clone() };
         let plain = self.plain.insert(id, Plain { file, written }, size.max(BYTES_MAX / FILES_MAX));
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(self.clone().lay_out(id, writer)));

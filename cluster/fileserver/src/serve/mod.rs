@@ -78,13 +78,13 @@ pub struct FileServer {
     objects: Arc<Objects>,
     large: LargeFiles,
     readers: Semaphore,
-    /// The folder of what minions push. One part is written at a time, so that none passes a quota beside another.
+    /// The directory of what minions push. One part is written at a time, so that none passes a quota beside another.
     received: Arc<Mutex<PathBuf>>,
 }
 
 /// What was read from the repository lately.
 struct Objects {
-    /// By revision: the id of its commit's tree, and its folders.
+    /// By revision: the id of its commit's tree, and its directories.
     views: Recent<(ObjectId, Arc<View>)>,
     trees: Arc<TreeCache>,
     contents: Recent<Content>,
@@ -172,13 +172,13 @@ impl FileServer {
                     .into(),
             );
         }
-        let folder = Arc::clone(&self.received).lock_owned().await;
+        let dir = Arc::clone(&self.received).lock_owned().await;
         let limits = received::Limits {
             quota,
             room_bytes: self.files.local(TreeKind::Files).room_bytes(),
             now: UNIX_EPOCH + Duration::from_micros(self.files.truth().clock().wall_unix_micros()),
         };
-        let stored = tokio::task::spawn_blocking(move || received::store(&folder, &minion, &push, limits)).await;
+        let stored = tokio::task::spawn_blocking(move || received::store(&dir, &minion, &push, limits)).await;
         stored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -1,6 +1,6 @@
-//! What minions send with `cp.push`: `minions/ID/files/PATH` in the data folder of the master that they are attached to.
+//! What minions send with `cp.push`: `minions/ID/files/PATH` in the data directory of the master that they are attached to.
 //!
-//! **Invariants.** A minion writes below its own folder only, and within its quota; all minions together leave room for the log.
+//! **Invariants.** A minion writes below its own directory only, and within its quota; all minions together leave room for the log.
 //! A file appears whole and synced, or not at all.
 //!
 //! **Caveat.** These files are not replicated, and not in backups.
@@ -14,7 +14,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// A file or folder counts for at least this part of a quota, which bounds the walk that measures it.
+/// A file or directory counts for at least this part of a quota, which bounds the walk that measures it.
 const ENTRIES_MAX: u64 = 1024;
 
 /// Bytes above the disk's reserve that pushes leave free: the log has to grow too, and a master at its reserve refuses returns.
@@ -103,14 +103,14 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, own: &Path) -> io::Result<(
     fs::create_dir_all(dest.parent().unwrap_or(own))?;
     fs::rename(partial, dest)?;
     // The minion may remove its own copy next.
-    let mut folders = dest.ancestors().skip(1).take_while(|folder| *folder != own).chain(own.ancestors().take(3));
-    folders.try_for_each(|folder| File::open(folder)?.sync_all())
+    let mut dirs = dest.ancestors().skip(1).take_while(|dir| *dir != own).chain(own.ancestors().take(3));
+    dirs.try_for_each(|dir| File::open(dir)?.sync_all())
 }
 
-/// What a folder holds besides the files `replaced`, in bytes.
-fn used(folder: &Path, replaced: [&Path; 2], least: u64) -> io::Result<u64> {
+/// What a directory holds besides the files `replaced`, in bytes.
+fn used(dir: &Path, replaced: [&Path; 2], least: u64) -> io::Result<u64> {
     let mut bytes = 0u64;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let (path, found) = (entry.path(), entry.metadata()?);
         if found.is_dir() {
@@ -128,12 +128,12 @@ mod tests {
 
     #[test]
     fn pushes_leave_room_for_the_log_and_only_broken_ones_lose_their_parts() {
-        let (folder, minion) = (tempfile::tempdir().unwrap(), MinionId::new("web").unwrap());
-        let now = folder.path().metadata().unwrap().modified().unwrap();
+        let (dir, minion) = (tempfile::tempdir().unwrap(), MinionId::new("web").unwrap());
+        let now = dir.path().metadata().unwrap().modified().unwrap();
         let roomy = Limits { quota: 1000, room_bytes: u64::MAX, now };
         let send = |path: &str, offset, limits| {
             let (id, part) = (path.repeat(40).parse().unwrap(), Part { size: 900, body: vec![0; 200] });
-            store(folder.path(), &minion, &Push { path: path.into(), id, offset, part }, limits)
+            store(dir.path(), &minion, &Push { path: path.into(), id, offset, part }, limits)
         };
         let short = send("a", 0, Limits { room_bytes: HEADROOM_BYTES + 899, ..roomy }).unwrap_err();
         assert!(short.to_string().contains("would leave the master less than 1 GiB"), "{short}");

@@ -3,7 +3,7 @@
 //! ```text
 //!   snapshot save ─ GET /v1/snapshot ─▶ archive::write ─ sections ─▶ the operator's file     (nothing of it in memory)
 //!   backup_dir, backup_every ─────────▶ saltern_node ───────────────▶ saltern-CLUSTER-REVISION.archive, the newest few
-//!   saltern-master restore ARCHIVE ───▶ restore: archive + root key ─▶ a data folder of a new cluster with one master
+//!   saltern-master restore ARCHIVE ───▶ restore: archive + root key ─▶ a data directory of a new cluster with one master
 //! ```
 //!
 //! **Invariants.** An archive is the truth at one point of the log, at which the master that writes it is known to be current.

@@ -5,12 +5,12 @@
 //!       ─▶ credentials, `master.json` last ─▶ `restoring` removed
 //! ```
 //!
-//! **Invariants.** Nothing is written before the archive is known to be whole and to belong to the root key. A folder with the file
+//! **Invariants.** Nothing is written before the archive is known to be whole and to belong to the root key. A directory with the file
 //! `restoring` and without `master.json` holds what an interrupted restore left: the next one begins anew. The new cluster has
 //! an id that was drawn just now, the former one's CA, and a generation far above its own: two restores of one archive make
 //! two clusters, and minions follow the first that they meet. One that is made for practice has a CA of its own, and none follows it.
 //!
-//! **It refuses** another master's folder, an archive that is not whole, and the root key of another CA.
+//! **It refuses** another master's directory, an archive that is not whole, and the root key of another CA.
 
 use crate::bootstrap::{self, BootstrapError};
 use crate::new_cluster::NewCluster;
@@ -23,7 +23,7 @@ use saltern_fileserver::salvage::{Losses, Wanted};
 use saltern_fileserver::{Repositories, backup};
 use saltern_repository::RepositoryError;
 use saltern_store::archive::{Import, check_row};
-use saltern_store::folder::{LOG, SNAPSHOTS, STATE};
+use saltern_store::dir::{LOG, SNAPSHOTS, STATE};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, Log, StoreHealth, StoreError, Tables};
 use saltern_wire::archive::{ArchiveError, Part, Reader, Verified};
@@ -43,7 +43,7 @@ use zeroize::Zeroizing;
 const RESTORING_FILE: &str = "restoring";
 
 /// What an interrupted restore may have left, besides the credentials.
-const REMAINS: [&str; 5] = [STATE, LOG, SNAPSHOTS, Repositories::FOLDER, "mark"];
+const REMAINS: [&str; 5] = [STATE, LOG, SNAPSHOTS, Repositories::DIR, "mark"];
 
 /// Generations that are passed over: each recovery since the archive was written has raised it by one, and minions follow
 /// higher ones only.
@@ -113,7 +113,7 @@ pub enum RestoreError {
         /// What it has to be above.
         held: u64,
     },
-    /// The folder is another master's, or cannot be written.
+    /// The directory is another master's, or cannot be written.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
     /// The tables cannot be written.
@@ -132,7 +132,7 @@ pub enum RestoreError {
 
 impl RestoreError {
     /// sysexits.h: 65 for a file that cannot be trusted, 66 for one that cannot be read, 64 for a generation that cannot be, 74
-    /// for the disk, 77 for keys, 78 for the folder.
+    /// for the disk, 77 for keys, 78 for the directory.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::File { .. } => 66,
@@ -165,7 +165,7 @@ pub struct Restored {
     pub archive: Verified,
     /// What became of files and pillar.
     pub files: Losses,
-    /// The data folder.
+    /// The data directory.
     pub data_dir: PathBuf,
 }
 
@@ -186,7 +186,7 @@ impl fmt::Display for Restored {
         )?;
         write!(f, "{}", self.files)?;
         writeln!(f, "cancelled       {} jobs that were open", count("jobs_open"))?;
-        writeln!(f, "data folder     {}", self.data_dir.display())?;
+        writeln!(f, "data directory     {}", self.data_dir.display())?;
         writeln!(f)?;
         if self.practice {
             writeln!(f, "It is for practice: it has a CA of its own, and no minion of the former cluster follows it.")?;
@@ -195,26 +195,26 @@ impl fmt::Display for Restored {
         }
         writeln!(f, "All API tokens are revoked, because the backup may be older than a revocation.")?;
         writeln!(f, "Create new ones for people, CI and Prometheus with `saltern token create`.")?;
-        writeln!(f, "Clients that have a copy of ca.pem need the new one from the data folder.")?;
+        writeln!(f, "Clients that have a copy of ca.pem need the new one from the data directory.")?;
         writeln!(f, "If another master watched file_roots or pillar_roots, set them on this one.")?;
         writeln!(f)?;
         writeln!(f, "Start it with the same configuration:")?;
         writeln!(f, "    saltern-master run")?;
-        writeln!(f, "Then let other masters join, with empty data folders:")?;
+        writeln!(f, "Then let other masters join, with empty data directories:")?;
         writeln!(f, "    saltern cluster join-token      # here; prints a token")?;
         write!(f, "    saltern-master join             # there; it asks for the token")
     }
 }
 
-/// Makes a data folder of a new cluster with one master out of an archive.
+/// Makes a data directory of a new cluster with one master out of an archive.
 pub fn restore(
     config: &Config,
     request: &RestoreRequest,
     engine: &Arc<dyn Engine>,
     (disk, entropy, clock): (&dyn Disk, &dyn Entropy, &dyn Clock),
 ) -> Result<Restored, RestoreError> {
-    let folder = &config.data_dir;
-    let began = require_vacant(disk, folder)?;
+    let dir = &config.data_dir;
+    let began = require_vacant(disk, dir)?;
     let archive = verify(request)?;
     let other = request.root_key.as_ref().map(Share::public_key).filter(|public| *public != archive.head.ca);
     if let Some(other) = other {
@@ -225,19 +225,19 @@ pub fn restore(
     if generation <= archive.head.generation {
         return Err(RestoreError::Generation { wanted: generation, held: archive.head.generation });
     }
-    begin(disk, folder, began)?;
-    let state = import(request, Arc::clone(engine), folder)?;
-    let files = Wanted::of(&state).gather(folder, &[])?;
+    begin(disk, dir, began)?;
+    let state = import(request, Arc::clone(engine), dir)?;
+    let files = Wanted::of(&state).gather(dir, &[])?;
     let new_cluster = new_cluster(config, request, &state, &archive, generation, (entropy, clock))?;
     let (cluster, master) = (new_cluster.cluster, new_cluster.master);
     let (credentials, force_new_cluster) = new_cluster.prepare(config, entropy)?;
-    let log: Log<StoredEntry> = Log::open(engine.as_ref(), &folder.join(LOG), FlushBy::Thread, StoreHealth::new())?;
+    let log: Log<StoredEntry> = Log::open(engine.as_ref(), &dir.join(LOG), FlushBy::Thread, StoreHealth::new())?;
     force_new_cluster::begin(&log, &state)?;
     force_new_cluster::carry_on(&log, &state, master, &credentials.endpoints.mesh, files.entries(force_new_cluster))?;
     state.flush()?;
     drop((log, state));
     bootstrap::prepare(disk, entropy, config, &credentials, None)?;
-    let marker = folder.join(RESTORING_FILE);
+    let marker = dir.join(RESTORING_FILE);
     disk.remove(&marker).map_err(|source| RestoreError::File { path: marker, source })?;
     Ok(Restored {
         cluster,
@@ -248,7 +248,7 @@ pub fn restore(
         name: credentials.name,
         archive,
         files,
-        data_dir: folder.clone(),
+        data_dir: dir.clone(),
     })
 }
 
@@ -290,29 +290,29 @@ fn new_cluster(
     })
 }
 
-/// Refuses another master's folder; whether an interrupted restore began here.
-fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<bool, RestoreError> {
-    let marker = folder.join(RESTORING_FILE);
+/// Refuses another master's directory; whether an interrupted restore began here.
+fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<bool, RestoreError> {
+    let marker = dir.join(RESTORING_FILE);
     let began = disk.read(&marker, READ_BYTES as u64).map_err(|source| RestoreError::File { path: marker, source })?;
-    let names = disk.list(folder).map_err(|source| BootstrapError::Folder { folder: folder.into(), source })?;
+    let names = disk.list(dir).map_err(|source| BootstrapError::Directory { dir: dir.into(), source })?;
     if began.is_none() || names.iter().any(|name| name == MASTER_FILE) {
-        bootstrap::require_vacant(disk, folder)?;
+        bootstrap::require_vacant(disk, dir)?;
     }
     Ok(began.is_some())
 }
 
 /// Leaves nothing of an interrupted restore, and says that one is under way.
-fn begin(disk: &dyn Disk, folder: &Path, began: bool) -> Result<(), RestoreError> {
+fn begin(disk: &dyn Disk, dir: &Path, began: bool) -> Result<(), RestoreError> {
     let at = |path: PathBuf| move |source| RestoreError::File { path, source };
-    disk.make_folder(folder).map_err(at(folder.into()))?;
+    disk.make_dir(dir).map_err(at(dir.into()))?;
     if began {
         for name in REMAINS {
-            let path = folder.join(name);
+            let path = dir.join(name);
             let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { disk.remove(&path) };
             removed.map_err(at(path))?;
         }
     }
-    let marker = folder.join(RESTORING_FILE);
+    let marker = dir.join(RESTORING_FILE);
     disk.replace(&marker, b"a restore is under way, or was interrupted: run it again\n").map_err(at(marker))
 }
 
@@ -325,12 +325,12 @@ fn verify(request: &RestoreRequest) -> Result<Verified, RestoreError> {
     })
 }
 
-fn import(request: &RestoreRequest, engine: Arc<dyn Engine>, folder: &Path) -> Result<Arc<Tables>, RestoreError> {
-    let mut import = Import::begin(engine, &folder.join(STATE))?;
-    let mut packs = backup::Import::begin(folder);
+fn import(request: &RestoreRequest, engine: Arc<dyn Engine>, dir: &Path) -> Result<Arc<Tables>, RestoreError> {
+    let mut import = Import::begin(engine, &dir.join(STATE))?;
+    let mut packs = backup::Import::begin(dir);
     // Once more with its sums: it may be another file by now.
     read(request, &mut |table, key, value| match backup::tree_of(table) {
-        Some(tree) => packs.row(tree, value).map_err(|source| StoreError::Folder { path: folder.into(), source }),
+        Some(tree) => packs.row(tree, value).map_err(|source| StoreError::Directory { path: dir.into(), source }),
         None => import.row(table, key, value),
     })?;
     let state = import.finish()?;

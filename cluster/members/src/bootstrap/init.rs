@@ -36,7 +36,7 @@ pub struct Bootstrapped {
     pub name: String,
     /// What minions pin.
     pub ca_fingerprint: Fingerprint,
-    /// The data folder.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// Where the API's bearer token is.
     pub api_token_file: PathBuf,
@@ -47,7 +47,7 @@ impl fmt::Display for Bootstrapped {
         writeln!(f, "cluster         {}", self.cluster)?;
         writeln!(f, "master          {} ({})", self.name, FIRST_MASTER)?;
         writeln!(f, "CA fingerprint  {}", self.ca_fingerprint)?;
-        writeln!(f, "data folder     {}", self.data_dir.display())?;
+        writeln!(f, "data directory     {}", self.data_dir.display())?;
         writeln!(f, "API token       {}", self.api_token_file.display())?;
         writeln!(f)?;
         writeln!(f, "Start it with the same configuration:")?;
@@ -60,7 +60,7 @@ impl fmt::Display for Bootstrapped {
     }
 }
 
-/// Makes the cluster's secrets and the first master's data folder, with the proposal that the first `run` carries into the log. The caller
+/// Makes the cluster's secrets and the first master's data directory, with the proposal that the first `run` carries into the log. The caller
 /// has put `root_key` into the safe.
 pub fn init(
     config: &Config,

@@ -30,7 +30,7 @@ pub enum JoinError {
     /// The token is none.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
     /// TLS cannot be set up.
@@ -59,7 +59,7 @@ pub enum JoinError {
 
 impl JoinError {
     /// sysexits.h: 64 for a malformed token, 69 if no master answered, 75 if the same token may work later, 77 if refused,
-    /// 78 for a folder that cannot be used.
+    /// 78 for a directory that cannot be used.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Token(_) => 64,
@@ -82,7 +82,7 @@ pub struct Joined {
     pub name: String,
     /// What minions pin.
     pub ca_fingerprint: Fingerprint,
-    /// The data folder.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// Where the API's bearer token is.
     pub api_token_file: PathBuf,
@@ -93,7 +93,7 @@ impl fmt::Display for Joined {
         writeln!(f, "cluster         {}", self.cluster)?;
         writeln!(f, "master          {} ({})", self.name, self.master)?;
         writeln!(f, "CA fingerprint  {}", self.ca_fingerprint)?;
-        writeln!(f, "data folder     {}", self.data_dir.display())?;
+        writeln!(f, "data directory     {}", self.data_dir.display())?;
         writeln!(f, "API token       {}", self.api_token_file.display())?;
         writeln!(f)?;
         writeln!(f, "Start it with the same configuration; it catches up and then votes:")?;

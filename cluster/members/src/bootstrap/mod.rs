@@ -2,13 +2,13 @@
 //! comes back under a fresh id.
 //!
 //! ```text
-//!   init:  identity + CA + state secret ─▶ the root key, for the safe ─▶ data folder + bootstrap proposal ─▶ `run` proposes it
-//!   join:  identity ─ POST /v1/cluster/join at any master in the token ─▶ grant ─ checked against the pinned CA ─▶ data folder
+//!   init:  identity + CA + state secret ─▶ the root key, for the safe ─▶ data directory + bootstrap proposal ─▶ `run` proposes it
+//!   join:  identity ─ POST /v1/cluster/join at any master in the token ─▶ grant ─ checked against the pinned CA ─▶ data directory
 //!   rejoin: the old certificate, over the mesh, at any other master ─▶ grant ─▶ the old data aside, the new credentials in place
 //! ```
 //!
-//! **Invariants.** `init` and `join` write into a folder that holds nothing yet, and `master.json` last: a command killed half way
-//! through leaves a folder that still counts as empty, and one that fails leaves nothing. A joiner trusts only the CA
+//! **Invariants.** `init` and `join` write into a directory that holds nothing yet, and `master.json` last: a command killed half way
+//! through leaves a directory that still counts as empty, and one that fails leaves nothing. A joiner trusts only the CA
 //! whose fingerprint is in its token.
 //!
 //! **It refuses** to found or join over another master's files. A wiped master joins again, a damaged one rejoins; both get a
@@ -45,22 +45,22 @@ const TEMPORARY_SUFFIX: &str = "~";
 /// Longest API token file, in bytes: a token and a line end, with room for one that an operator chose.
 const TOKEN_FILE_BYTES_MAX: u64 = 1024;
 
-/// Why a data folder was not prepared. Nothing of it stays behind.
+/// Why a data directory was not prepared. Nothing of it stays behind.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
-    /// There is something in the folder already.
-    #[error("{folder} is not empty ({found}): choose another data_dir, or move what is there away")]
+    /// There is something in the directory already.
+    #[error("{dir} is not empty ({found}): choose another data_dir, or move what is there away")]
     Occupied {
-        /// The data folder.
-        folder: PathBuf,
+        /// The data directory.
+        dir: PathBuf,
         /// One of the things in it.
         found: String,
     },
-    /// The folder or a file in it cannot be used.
-    #[error("cannot use the data folder {folder}: {source}")]
-    Folder {
-        /// The data folder.
-        folder: PathBuf,
+    /// The directory or a file in it cannot be used.
+    #[error("cannot use the data directory {dir}: {source}")]
+    Directory {
+        /// The data directory.
+        dir: PathBuf,
         /// What the system said; names the path.
         source: std::io::Error,
     },
@@ -84,7 +84,7 @@ impl BootstrapError {
     /// Returns whether a full disk or an exhausted quota prevented the bootstrap.
     pub fn is_disk_full(&self) -> bool {
         match self {
-            Self::Folder { source, .. } | Self::Credentials(CredentialsError::Io { source, .. }) => {
+            Self::Directory { source, .. } | Self::Credentials(CredentialsError::Io { source, .. }) => {
                 StoreError::is_full_io(source)
             }
             // The cause is the text of the system's error.
@@ -95,10 +95,10 @@ impl BootstrapError {
 }
 
 /// The bootstrap proposal that `init` left for the first `run`, if there is one.
-pub fn pending(disk: &dyn Disk, folder: &Path) -> Result<Option<Proposal>, BootstrapError> {
-    let path = folder.join(BOOTSTRAP_FILE);
+pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<Proposal>, BootstrapError> {
+    let path = dir.join(BOOTSTRAP_FILE);
     let read = disk.read(&path, LOG_ENTRY_BYTES_MAX as u64);
-    let Some(bytes) = read.map_err(|source| BootstrapError::Folder { folder: folder.into(), source })? else {
+    let Some(bytes) = read.map_err(|source| BootstrapError::Directory { dir: dir.into(), source })? else {
         return Ok(None);
     };
     let malformed = |error: saltern_wire::CodecError| CredentialsError::Malformed { path, cause: error.to_string() };
@@ -106,8 +106,8 @@ pub fn pending(disk: &dyn Disk, folder: &Path) -> Result<Option<Proposal>, Boots
 }
 
 /// Forgets the bootstrap proposal, once the truth holds it.
-pub fn settle(disk: &dyn Disk, folder: &Path) -> Result<(), BootstrapError> {
-    disk.remove(&folder.join(BOOTSTRAP_FILE)).map_err(|source| BootstrapError::Folder { folder: folder.into(), source })
+pub fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
+    disk.remove(&dir.join(BOOTSTRAP_FILE)).map_err(|source| BootstrapError::Directory { dir: dir.into(), source })
 }
 
 /// Reads the API's bearer token. `None` if there is no file, or nothing in it.
@@ -119,16 +119,16 @@ pub fn api_token(disk: &dyn Disk, path: &Path) -> std::io::Result<Option<Zeroizi
     Ok(Some(Zeroizing::new(text.trim().to_owned())).filter(|token| !token.is_empty()))
 }
 
-/// Refuses a folder that holds anything but the remains of an `init` or `join` that never finished.
-pub fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<(), BootstrapError> {
-    let occupied = |found: String| Err(BootstrapError::Occupied { folder: folder.into(), found });
-    let unusable = |source| BootstrapError::Folder { folder: folder.into(), source };
-    if disk.list(folder).map_err(unusable)?.iter().any(|name| name == MASTER_FILE) {
+/// Refuses a directory that holds anything but the remains of an `init` or `join` that never finished.
+pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
+    let occupied = |found: String| Err(BootstrapError::Occupied { dir: dir.into(), found });
+    let unusable = |source| BootstrapError::Directory { dir: dir.into(), source };
+    if disk.list(dir).map_err(unusable)?.iter().any(|name| name == MASTER_FILE) {
         return occupied(MASTER_FILE.into());
     }
-    let entries = match std::fs::read_dir(folder) {
+    let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
-        // No folder yet, or one that only this `disk` knows, which has been listed above.
+        // No directory yet, or one that only this `disk` knows, which has been listed above.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(source) => return Err(unusable(source)),
     };
@@ -147,7 +147,7 @@ pub fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<(), BootstrapErr
     Ok(())
 }
 
-/// Writes a new master's folder: first what `init` adds, then the credentials with `master.json` last. On an error nothing
+/// Writes a new master's directory: first what `init` adds, then the credentials with `master.json` last. On an error nothing
 /// that this call wrote stays behind.
 pub(crate) fn prepare(
     disk: &dyn Disk,
@@ -156,13 +156,13 @@ pub(crate) fn prepare(
     credentials: &Credentials,
     bootstrap: Option<&Proposal>,
 ) -> Result<(), BootstrapError> {
-    let folder = config.data_dir.as_path();
+    let dir = config.data_dir.as_path();
     let api_token_file = config.api_token_file.as_path();
-    let existed = folder.exists();
+    let existed = dir.exists();
     let mut written: Vec<PathBuf> = Vec::new();
     let outcome = (|| {
-        let unusable = |source| BootstrapError::Folder { folder: folder.into(), source };
-        disk.make_folder(folder).map_err(unusable)?;
+        let unusable = |source| BootstrapError::Directory { dir: dir.into(), source };
+        disk.make_dir(dir).map_err(unusable)?;
         // An operator's own token, placed beforehand, is kept.
         if api_token(disk, api_token_file).map_err(unusable)?.is_none() {
             written.push(api_token_file.into());
@@ -170,13 +170,13 @@ pub(crate) fn prepare(
             disk.replace(api_token_file, token.as_bytes()).map_err(unusable)?;
         }
         if let Some(proposal) = bootstrap {
-            let path = folder.join(BOOTSTRAP_FILE);
+            let path = dir.join(BOOTSTRAP_FILE);
             written.push(path.clone());
             disk.replace(&path, &saltern_wire::encode(proposal)).map_err(unusable)?;
         }
 
         // An interrupted attempt may have left a record of another configuration.
-        let record_path = folder.join(settings::APPLIED_FILE);
+        let record_path = dir.join(settings::APPLIED_FILE);
         match settings::initial_record(&config.configured_settings) {
             Some(record) => {
                 written.push(record_path.clone());
@@ -185,7 +185,7 @@ pub(crate) fn prepare(
             None => disk.remove(&record_path).map_err(unusable)?,
         }
 
-        Ok(credentials.store(disk, folder)?)
+        Ok(credentials.store(disk, dir)?)
     })();
     if outcome.is_err() {
         for path in written {
@@ -194,7 +194,7 @@ pub(crate) fn prepare(
         }
         if !existed {
             // Fails, as it should, if another process put something there meanwhile.
-            let _ = std::fs::remove_dir(folder);
+            let _ = std::fs::remove_dir(dir);
         }
     }
     outcome

@@ -11,7 +11,7 @@
 //! and no second id is given. The file `quarantine` goes last, so that `run` refuses until everything is in place. Nothing
 //! is deleted: the suspect data is moved to `quarantined-T/`, T being the time of the quarantine.
 //!
-//! **It refuses** to ask while a master runs on the folder, when there is no other master, and when the folder is not quarantined.
+//! **It refuses** to ask while a master runs on the directory, when there is no other master, and when the directory is not quarantined.
 
 use super::{BOOTSTRAP_FILE, BootstrapError, accept, joiner};
 use futures::StreamExt;
@@ -45,7 +45,7 @@ const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", BOOTSTRAP_FILE,
 const FRESH_KEY_FILE: &str = "fresh.key";
 
 /// What is about to come into place.
-const NEXT_FOLDER: &str = "next";
+const NEXT_DIR: &str = "next";
 
 /// Longest public file that is copied, in bytes.
 const PUBLIC_BYTES_MAX: u64 = 1024 * 1024;
@@ -53,14 +53,14 @@ const PUBLIC_BYTES_MAX: u64 = 1024 * 1024;
 /// Why a master did not rejoin. What was moved so far stays moved; the same command goes on from there.
 #[derive(Debug, thiserror::Error)]
 pub enum RejoinError {
-    /// This folder is not quarantined.
+    /// This directory is not quarantined.
     #[error(
-        "{folder} is not quarantined: `saltern-master check` verifies it, and `--force` gives this master a fresh id all \
+        "{dir} is not quarantined: `saltern-master check` verifies it, and `--force` gives this master a fresh id all \
          the same; what it holds now would be moved aside"
     )]
     NotQuarantined {
-        /// The data folder.
-        folder: PathBuf,
+        /// The data directory.
+        dir: PathBuf,
     },
     /// The files that prove who this master was are not there or damaged.
     #[error(transparent)]
@@ -72,23 +72,23 @@ pub enum RejoinError {
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// The master list at hand is not valid.
-    #[error("the master list in {folder} is not valid: {cause}")]
+    #[error("the master list in {dir} is not valid: {cause}")]
     MasterList {
-        /// The data folder.
-        folder: PathBuf,
+        /// The data directory.
+        dir: PathBuf,
         /// What is wrong.
         cause: String,
     },
     /// There is no other master to rejoin from.
     #[error(
         "{name} is the only master that its master list names: there is no other copy to come back from. Restore a backup, or \
-         bootstrap a new cluster in another folder; {folder} stays as it is"
+         bootstrap a new cluster in another directory; {dir} stays as it is"
     )]
     Alone {
         /// This master.
         name: String,
-        /// The data folder.
-        folder: PathBuf,
+        /// The data directory.
+        dir: PathBuf,
     },
     /// No other master answered. One line a master.
     #[error("no other master could be asked: {}; see that one of them runs and is reachable, then try again \
@@ -122,7 +122,7 @@ pub enum RejoinError {
 
 impl RejoinError {
     /// sysexits.h: 64 if there is nothing to do, 69 if no peer answered or there is none, 74 for the disk, 75 if it may work
-    /// later, 78 for a folder that cannot be used.
+    /// later, 78 for a directory that cannot be used.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::NotQuarantined { .. } => 64,
@@ -163,7 +163,7 @@ impl fmt::Display for Rejoined {
     }
 }
 
-/// Brings the master of this folder back under a fresh id. `force`: even if it is not quarantined.
+/// Brings the master of this directory back under a fresh id. `force`: even if it is not quarantined.
 pub async fn rejoin(
     config: &Config,
     force: bool,
@@ -171,11 +171,11 @@ pub async fn rejoin(
     entropy: &dyn Entropy,
     clock: &dyn Clock,
 ) -> Result<Rejoined, RejoinError> {
-    let folder = &config.data_dir;
-    let quarantine = doubt(folder, force, disk, clock)?;
-    let aside = folder.join(format!("quarantined-{}", file_name_of(quarantine.since)));
-    let next = aside.join(NEXT_FOLDER);
-    disk.make_folder(&next).map_err(at(&next))?;
+    let dir = &config.data_dir;
+    let quarantine = doubt(dir, force, disk, clock)?;
+    let aside = dir.join(format!("quarantined-{}", file_name_of(quarantine.since)));
+    let next = aside.join(NEXT_DIR);
+    disk.make_dir(&next).map_err(at(&next))?;
     let (fresh, granted_by) = match Credentials::load(disk, &next) {
         Ok(fresh) => (fresh, None),
         Err(CredentialsError::Absent { .. }) => {
@@ -184,28 +184,28 @@ pub async fn rejoin(
         }
         Err(error) => return Err(error.into()),
     };
-    settle(folder, &aside, &fresh, disk)?;
+    settle(dir, &aside, &fresh, disk)?;
     Ok(Rejoined { master: fresh.master, name: fresh.name, granted_by, aside, cause: quarantine.cause })
 }
 
-/// Why the folder is doubted. With `force` an operator's word is enough; it is noted before anything else.
-fn doubt(folder: &Path, force: bool, disk: &dyn Disk, clock: &dyn Clock) -> Result<Quarantine, RejoinError> {
-    let path = folder.join(QUARANTINE_FILE);
-    let cause = match Quarantine::read(disk, folder).map_err(at(&path))? {
+/// Why the directory is doubted. With `force` an operator's word is enough; it is noted before anything else.
+fn doubt(dir: &Path, force: bool, disk: &dyn Disk, clock: &dyn Clock) -> Result<Quarantine, RejoinError> {
+    let path = dir.join(QUARANTINE_FILE);
+    let cause = match Quarantine::read(disk, dir).map_err(at(&path))? {
         Some(quarantine) if quarantine.since != LogicalTime::ZERO => return Ok(quarantine),
-        // The file itself is damaged. Written anew it has a time, after which the folder aside is named.
+        // The file itself is damaged. Written anew it has a time, after which the directory aside is named.
         Some(damaged) => damaged.cause,
         None if force => "an operator's wish (--force)".into(),
-        None => return Err(RejoinError::NotQuarantined { folder: folder.into() }),
+        None => return Err(RejoinError::NotQuarantined { dir: dir.into() }),
     };
-    let credentials = Credentials::load(disk, folder)?;
+    let credentials = Credentials::load(disk, dir)?;
     let since = LogicalTime::from_unix_micros(clock.wall_unix_micros());
     let quarantine = Quarantine { master: credentials.master, name: credentials.name, cause, since };
-    quarantine.replace(disk, folder).map_err(at(&path))?;
+    quarantine.replace(disk, dir).map_err(at(&path))?;
     Ok(quarantine)
 }
 
-/// A time as part of a folder's name.
+/// A time as part of a directory's name.
 fn file_name_of(time: LogicalTime) -> String {
     time.to_string().chars().filter(|letter| letter.is_ascii_alphanumeric() || *letter == '.').collect()
 }
@@ -217,13 +217,13 @@ async fn obtain(
     disk: &dyn Disk,
     entropy: &dyn Entropy,
 ) -> Result<(Credentials, String), RejoinError> {
-    let folder = &config.data_dir;
-    let old = Credentials::load(disk, folder)?;
-    let invalid = |cause: String| RejoinError::MasterList { folder: folder.clone(), cause };
+    let dir = &config.data_dir;
+    let old = Credentials::load(disk, dir)?;
+    let invalid = |cause: String| RejoinError::MasterList { dir: dir.clone(), cause };
     let master_list = old.master_list.verify(&old.ca).map_err(|error| invalid(error.to_string()))?.into_inner();
     let peers: Vec<&MasterRecord> = master_list.masters.iter().filter(|master| master.id != old.master).collect();
     if peers.is_empty() {
-        return Err(RejoinError::Alone { name: old.name, folder: folder.clone() });
+        return Err(RejoinError::Alone { name: old.name, dir: dir.clone() });
     }
     let identity = match credentials::kept_identity(disk, next, FRESH_KEY_FILE)? {
         Some(identity) => identity,
@@ -287,21 +287,21 @@ async fn ask_all(
 }
 
 /// Moves what was doubted aside and puts the fresh credentials in place.
-fn settle(folder: &Path, aside: &Path, fresh: &Credentials, disk: &dyn Disk) -> Result<(), RejoinError> {
+fn settle(dir: &Path, aside: &Path, fresh: &Credentials, disk: &dyn Disk) -> Result<(), RejoinError> {
     for name in DOUBTED {
-        shift(&folder.join(name), &aside.join(name))?;
+        shift(&dir.join(name), &aside.join(name))?;
     }
     // Who it was, for an operator who looks into the old data. The old key is not kept: no master listens to it any more.
-    let (held, copy) = (folder.join(MASTER_FILE), aside.join(MASTER_FILE));
+    let (held, copy) = (dir.join(MASTER_FILE), aside.join(MASTER_FILE));
     if !copy.exists()
         && let Some(public) = disk.read(&held, PUBLIC_BYTES_MAX).map_err(at(&held))?
     {
         disk.replace(&copy, &public).map_err(at(&copy))?;
     }
-    fresh.store(disk, folder)?;
-    shift(&folder.join(QUARANTINE_FILE), &aside.join(QUARANTINE_FILE))?;
-    let next = aside.join(NEXT_FOLDER);
-    // What is left of it after a crash holds nothing that the folder does not hold.
+    fresh.store(disk, dir)?;
+    shift(&dir.join(QUARANTINE_FILE), &aside.join(QUARANTINE_FILE))?;
+    let next = aside.join(NEXT_DIR);
+    // What is left of it after a crash holds nothing that the directory does not hold.
     std::fs::remove_dir_all(&next).map_err(at(&next))
 }
 
@@ -314,7 +314,7 @@ fn shift(from: &Path, to: &Path) -> Result<(), RejoinError> {
     }
     for path in [to, from] {
         let parent = path.parent().unwrap_or(path);
-        std::fs::File::open(parent).and_then(|folder| folder.sync_all()).map_err(at(parent))?;
+        std::fs::File::open(parent).and_then(|dir| dir.sync_all()).map_err(at(parent))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Masters and groups for the tests of this folder.
+//! Masters and groups for the tests of this directory.
 
 use saltern_consensus::raft::LeaderState;
 use saltern_consensus::replica::memory::certificate;

@@ -1,7 +1,7 @@
 //! A master that comes back under its old id with an empty disk must not vote: it promised, and forgot.
 //!
 //! ```text
-//!   no data in the data folder ─▶ its credentials say it was active, or it has kept a master list ─▶ wiped
+//!   no data in the data directory ─▶ its credentials say it was active, or it has kept a master list ─▶ wiped
 //!                             └▶ a joiner, as far as it knows ─▶ asks the leader: was I ever sent anything? ─▶ yes: wiped
 //! ```
 //!
@@ -15,7 +15,7 @@ use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::MASTER_LIST_FILE;
 use saltern_consensus::truth::Truth;
-use saltern_store::folder::{LOG, SNAPSHOTS, STATE};
+use saltern_store::dir::{LOG, SNAPSHOTS, STATE};
 use saltern_wire::MasterId;
 use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::testing::planted::{self, Planted};
@@ -33,18 +33,18 @@ const PASS_WITHIN: Duration = Duration::from_secs(2);
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// What a wiped master is quarantined for.
-const CAUSE: &str = "the data folder holds this master's credentials and nothing else, and the cluster counts on what it had \
+const CAUSE: &str = "the data directory holds this master's credentials and nothing else, and the cluster counts on what it had \
                      acknowledged";
 
-/// Whether the folder of `credentials` lost what it held; the cause, if so. Asks the cluster only if the folder itself cannot
+/// Whether the directory of `credentials` lost what it held; the cause, if so. Asks the cluster only if the directory itself cannot
 /// say, and then waits until a leader answers. `bootstrap`: whether the first command of a new cluster waits here.
-pub async fn look(folder: &Path, credentials: &Credentials, mesh: &Arc<Mesh>, bootstrap: bool) -> Option<String> {
-    if bootstrap || holds_data(folder) || planted::is(Planted::ReusedNodeId) {
+pub async fn look(dir: &Path, credentials: &Credentials, mesh: &Arc<Mesh>, bootstrap: bool) -> Option<String> {
+    if bootstrap || holds_data(dir) || planted::is(Planted::ReusedNodeId) {
         return None;
     }
     let master_list = credentials.master_list.verify(&credentials.ca).ok()?.into_inner();
     let joins = master_list.master(credentials.master).is_some_and(|own| own.state == MasterState::Joining);
-    if !joins || folder.join(MASTER_LIST_FILE).exists() {
+    if !joins || dir.join(MASTER_LIST_FILE).exists() {
         return Some(CAUSE.into());
     }
     mesh.learn(&master_list);
@@ -52,8 +52,8 @@ pub async fn look(folder: &Path, credentials: &Credentials, mesh: &Arc<Mesh>, bo
 }
 
 /// Whether there is anything of a log, a state or a snapshot; whether they fit each other is the store's affair.
-fn holds_data(folder: &Path) -> bool {
-    let holds = |name: &str| std::fs::read_dir(folder.join(name)).is_ok_and(|mut entries| entries.next().is_some());
+fn holds_data(dir: &Path) -> bool {
+    let holds = |name: &str| std::fs::read_dir(dir.join(name)).is_ok_and(|mut entries| entries.next().is_some());
     [LOG, STATE, SNAPSHOTS].into_iter().any(holds)
 }
 
@@ -99,12 +99,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_folder_and_an_emptied_one_hold_nothing() {
-        let folder = tempfile::tempdir().expect("a folder");
-        assert!(!holds_data(folder.path()));
-        std::fs::create_dir(folder.path().join("log")).expect("made");
-        assert!(!holds_data(folder.path()), "it was emptied");
-        std::fs::write(folder.path().join("log").join("CURRENT"), "x").expect("written");
-        assert!(holds_data(folder.path()));
+    fn an_empty_directory_and_an_emptied_one_hold_nothing() {
+        let dir = tempfile::tempdir().expect("a directory");
+        assert!(!holds_data(dir.path()));
+        std::fs::create_dir(dir.path().join("log")).expect("made");
+        assert!(!holds_data(dir.path()), "it was emptied");
+        std::fs::write(dir.path().join("log").join("CURRENT"), "x").expect("written");
+        assert!(holds_data(dir.path()));
     }
 }

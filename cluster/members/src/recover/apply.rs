@@ -7,7 +7,7 @@
 //!      ─▶ credentials ─▶ `run`: elects itself, applies everything, serves
 //! ```
 //!
-//! **Invariants.** Until the two entries are durable nothing has changed but a scratch folder; from then on the folder can only
+//! **Invariants.** Until the two entries are durable nothing has changed but a scratch directory; from then on the directory can only
 //! become the recovered master, and the same command finishes what was interrupted. The scratch copy is what decides, so that
 //! a master list or a generation that is in the log and not yet in the tables counts.
 
@@ -48,7 +48,7 @@ pub struct Recovered {
     pub kept: Option<u64>,
     /// What became of files and pillar.
     pub files: Losses,
-    /// The data folder.
+    /// The data directory.
     pub data_dir: PathBuf,
 }
 
@@ -63,18 +63,18 @@ impl fmt::Display for Recovered {
             }
         }
         write!(f, "{}", self.files)?;
-        writeln!(f, "data folder     {}", self.data_dir.display())?;
+        writeln!(f, "data directory     {}", self.data_dir.display())?;
         writeln!(f)?;
         writeln!(f, "Minions come back by themselves. Start it with the same configuration:")?;
         writeln!(f, "    saltern-master run")?;
-        writeln!(f, "Then let the others join, with empty data folders; under their old ids they are refused:")?;
+        writeln!(f, "Then let the others join, with empty data directories; under their old ids they are refused:")?;
         writeln!(f, "    saltern cluster join-token      # here; prints a token")?;
         write!(f, "    saltern-master join             # there; it asks for the token")
     }
 }
 
-/// Carries the truth of this folder on alone. `confirm` is the cluster that the operator means, `root_key` all of its CA's key.
-/// `copies` are other survivors' folders of repositories.
+/// Carries the truth of this directory on alone. `confirm` is the cluster that the operator means, `root_key` all of its CA's key.
+/// `copies` are other survivors' directories of repositories.
 pub fn apply(
     config: &Config,
     confirm: ClusterId,

@@ -31,7 +31,7 @@ use std::path::PathBuf;
 /// Why nothing was recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// There is no master in the folder.
+    /// There is no master in the directory.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// Its data cannot be trusted.
@@ -98,7 +98,7 @@ pub enum RecoverError {
 
 impl RecoverError {
     /// sysexits.h: 64 for what was said wrongly, 65 for data that cannot be trusted, 70 for a fault, 74 for the disk, 75 for a
-    /// folder in use, 78 for one that holds no master.
+    /// directory in use, 78 for one that holds no master.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::OtherCluster { .. } | Self::Alone | Self::Report { .. } => 64,

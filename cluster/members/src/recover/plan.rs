@@ -90,14 +90,14 @@ pub(super) fn open(
     engine: &Arc<dyn Engine>,
     disk: &dyn Disk,
 ) -> Result<(Credentials, Stores<StoredEntry>), RecoverError> {
-    let folder = &config.data_dir;
-    let credentials = Credentials::load(disk, folder)?;
+    let dir = &config.data_dir;
+    let credentials = Credentials::load(disk, dir)?;
     let file =
-        |source| RecoverError::File { path: folder.join(saltern_consensus::quarantine::QUARANTINE_FILE), source };
-    if let Some(quarantine) = Quarantine::read(disk, folder).map_err(file)? {
+        |source| RecoverError::File { path: dir.join(saltern_consensus::quarantine::QUARANTINE_FILE), source };
+    if let Some(quarantine) = Quarantine::read(disk, dir).map_err(file)? {
         return Err(RecoverError::Quarantined { cause: quarantine.cause });
     }
-    let stores = Stores::open(Arc::clone(engine), folder, FlushBy::Thread)?;
+    let stores = Stores::open(Arc::clone(engine), dir, FlushBy::Thread)?;
     // A snapshot that was received and not installed when the machine died: a start would go on from it.
     if let Some(snapshot) = stores.snapshots.current()
         && snapshot.manifest.applied > stores.state.applied_index()
@@ -211,7 +211,7 @@ impl fmt::Display for Plan {
             let lacks = if other.last > last { format!("entries behind {last}") } else { "nothing".into() };
             writeln!(
                 f,
-                "given up    {} holds {lacks} that {name} lacks; it joins again with an empty folder",
+                "given up    {} holds {lacks} that {name} lacks; it joins again with an empty directory",
                 other.name
             )?;
         }

@@ -51,7 +51,7 @@ impl Holdings {
             match others.iter().find(|(_, other)| other.whole.get(tree).is_some_and(|whole| whole.contains(commit))) {
                 Some((name, _)) => writeln!(
                     f,
-                    "bring       {revision} is on {name}: copy `repositories` from its data folder, and apply with --repositories COPY"
+                    "bring       {revision} is on {name}: copy `repositories` from its data directory, and apply with --repositories COPY"
                 )?,
                 None if *current => {
                     writeln!(f, "lost        no survivor has {revision}: apply falls back to the newest whole one")?;

@@ -33,9 +33,9 @@ type Listed = Result<(Refs, BTreeSet<Environment>), ApiError>;
 
 impl Remotes {
     pub(crate) fn new(sources: &Sources, tree: TreeKind, credentials: &Arc<Credentials>) -> Self {
-        let folder = sources.data_dir.join(Repositories::FOLDER).join("remotes");
+        let dir = sources.data_dir.join(Repositories::DIR).join("remotes");
         let mirror = |(index, remote)| {
-            Mirror::new(remote, tree, &folder.join(format!("{tree}-{index}.git")), Arc::clone(credentials))
+            Mirror::new(remote, tree, &dir.join(format!("{tree}-{index}.git")), Arc::clone(credentials))
         };
         let mirrors = sources.config.remotes(tree).iter().cloned().enumerate().map(mirror).collect();
         let configured = format!("{:?}", sources.config.remotes(tree));

@@ -78,23 +78,23 @@ async fn start(
     request: &[u8],
 ) -> Result<Output, ApiError> {
     let branches = branches(sources, tree, Service::UploadPack).await?;
-    let (folder, input) = lay_out(&branches, request).map_err(failure)?;
+    let (dir, input) = lay_out(&branches, request).map_err(failure)?;
     let mut command =
-        Command::from(GitRepository::open(&folder).command(&["upload-pack", "--stateless-rpc", "--strict"]));
+        Command::from(GitRepository::open(&dir).command(&["upload-pack", "--stateless-rpc", "--strict"]));
     if !branches.is_empty() {
         command
             .env("GIT_OBJECT_DIRECTORY", git(sources.files.repository(tree)).map_err(failure)?.path().join("objects"));
     }
-    command.args(options).arg(folder.path()).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
+    command.args(options).arg(dir.path()).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.kill_on_drop(true).spawn().map_err(failure)?;
     let Some(stdout) = child.stdout.take() else { unreachable!("it is piped") };
-    Ok(Output { stdout, deadline: Box::pin(tokio::time::sleep(ANSWER_WITHIN)), _owned: (child, folder, turn) })
+    Ok(Output { stdout, deadline: Box::pin(tokio::time::sleep(ANSWER_WITHIN)), _owned: (child, dir, turn) })
 }
 
 /// A repository with nothing but `branches`, and `request` as a file.
 fn lay_out(branches: &BTreeMap<String, ObjectId>, request: &[u8]) -> io::Result<(TempDir, File)> {
-    let folder = TempDir::with_prefix("saltern-refs-")?;
-    let path = |name| folder.path().join(name);
+    let dir = TempDir::with_prefix("saltern-refs-")?;
+    let path = |name| dir.path().join(name);
     ["objects", "refs"].into_iter().try_for_each(|name| fs::create_dir(path(name)))?;
     let head = BASE_BRANCHES.into_iter().find(|name| branches.contains_key(*name)).unwrap_or("main");
     fs::write(path("HEAD"), format!("ref: refs/heads/{head}\n"))?;
@@ -104,5 +104,5 @@ fn lay_out(branches: &BTreeMap<String, ObjectId>, request: &[u8]) -> io::Result<
     )?;
     fs::write(path("request"), request)?;
     let input = File::open(path("request"))?;
-    Ok((folder, input))
+    Ok((dir, input))
 }

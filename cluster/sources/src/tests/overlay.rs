@@ -85,9 +85,9 @@ async fn repeating_a_change_writes_nothing() {
 async fn removing_a_source_uncovers_the_files_below_it() {
     let fixture = Fixture::start().await;
     fixture.publish(SourceKind::Roots, &[("motd", "watched")]).await.unwrap();
-    fixture.publish(SourceKind::Folder, &[("motd", "uploaded")]).await.unwrap();
+    fixture.publish(SourceKind::Directory, &[("motd", "uploaded")]).await.unwrap();
 
-    remove(&fixture, SourceKind::Folder).await;
+    remove(&fixture, SourceKind::Directory).await;
 
     assert_eq!(fixture.read("motd").unwrap(), "watched");
 }

@@ -59,7 +59,7 @@ const CREDENTIALS_POLL: Duration = Duration::from_millis(50);
 const MINION_RESTART: Duration = Duration::from_millis(250);
 
 /// Where a minion keeps what it remembers.
-const MINION_FOLDER: &str = "/simulated/minion";
+const MINION_DIR: &str = "/simulated/minion";
 
 /// What software ends with.
 pub type Ended = turmoil::Result;
@@ -273,7 +273,7 @@ impl Master {
 
     /// Flips a bit in one of the newest entries of its log.
     pub fn rot(&self, back: usize) -> bool {
-        let log = self.config.data_dir.join(saltern_store::folder::LOG);
+        let log = self.config.data_dir.join(saltern_store::dir::LOG);
         self.engine.rot(&log, back)
     }
 
@@ -434,10 +434,10 @@ impl Minion {
 
     /// A bit flips in its journal, or in an outcome that is not committed yet.
     pub fn rot(&self, file: usize, bit: usize) -> bool {
-        let folder = Path::new(MINION_FOLDER);
-        let outcomes = self.disk.list(&outbox(folder)).unwrap_or_default();
-        let outcomes = outcomes.iter().map(|name| outbox(folder).join(name));
-        let files: Vec<PathBuf> = std::iter::once(folder.join("journal")).chain(outcomes).collect();
+        let dir = Path::new(MINION_DIR);
+        let outcomes = self.disk.list(&outbox(dir)).unwrap_or_default();
+        let outcomes = outcomes.iter().map(|name| outbox(dir).join(name));
+        let files: Vec<PathBuf> = std::iter::once(dir.join("journal")).chain(outcomes).collect();
         self.disk.rot(&files[file % files.len()], bit)
     }
 
@@ -452,7 +452,7 @@ impl Minion {
         let config = saltern_minion::Config {
             masters: self.common.shape.masters().map(|host| Address::new(host.name(), 4506)).collect(),
             ca_fingerprint: Some(self.ca_fingerprint),
-            data_dir: MINION_FOLDER.into(),
+            data_dir: MINION_DIR.into(),
             ..saltern_minion::Config::new(self.id.clone())
         };
         let facts = Map::from_iter([("id".to_owned(), Value::from(self.id.as_str()))]);

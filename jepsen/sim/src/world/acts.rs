@@ -263,7 +263,7 @@ impl World {
             return Ok(());
         }
         master.wipe().map_err(|error| RunError::Setup { seed: self.seed, cause: error.to_string() })?;
-        // As `saltern-master run` does: a master whose data folder holds its credentials and nothing else takes no part.
+        // As `saltern-master run` does: a master whose data directory holds its credentials and nothing else takes no part.
         if planted::is(Planted::ReusedNodeId) { Ok(()) } else { self.ask_for_fresh_id(at) }
     }
 

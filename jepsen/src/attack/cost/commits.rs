@@ -123,7 +123,7 @@ impl Commits {
         let second = Objects::largest(EXECUTABLE)?;
         let mut previous = None;
         for objects in [&first, &second] {
-            let replaces = bob.folder_layer().await?;
+            let replaces = bob.dir_layer().await?;
             let (pushed, uploaded) = tokio::try_join!(ada.push(objects, previous), bob.upload(objects, replaces))?;
             expect(GIT_PUSH, "the largest tree, pushed", &pushed, "ok refs/heads/ada");
             expect(UPLOAD, "the largest tree, uploaded", &uploaded, "\"changed\":true");
@@ -291,7 +291,7 @@ impl Author {
     }
 
     /// The layer that the next upload replaces.
-    async fn folder_layer(&self) -> anyhow::Result<Option<ObjectId>> {
+    async fn dir_layer(&self) -> anyhow::Result<Option<ObjectId>> {
         let offer = serde_json::json!({ "tree": "files", "environment": self.name, "ids": [] }).to_string();
         let answer = self.post("/v1/files/offer", "application/json", offer.as_bytes()).await?;
         let layer = answer.split_once("\"replaces\":\"").and_then(|(_, rest)| rest.get(..40));

@@ -35,20 +35,20 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
 }
 
 fn push_tree(attack: &Attack<'_>) -> anyhow::Result<()> {
-    let folder = attack.world.folder.path().join("largest-pillar");
-    std::fs::create_dir(&folder)?;
-    std::fs::write(folder.join("top.sls"), "base:\n  'G@large:true': [first, second]\n")?;
+    let dir = attack.world.dir.path().join("largest-pillar");
+    std::fs::create_dir(&dir)?;
+    std::fs::write(dir.join("top.sls"), "base:\n  'G@large:true': [first, second]\n")?;
 
     let row = vec!["v".repeat(40); 100].join(", ");
     let rows = ["*row"; ROWS].join(", ");
     for name in ["first", "second"] {
         std::fs::write(
-            folder.join(format!("{name}.sls")),
+            dir.join(format!("{name}.sls")),
             format!("{name}:\n  row: &row [{row}]\n  rows: [{rows}]\n"),
         )?;
     }
 
-    let pushed = attack.world.saltern(&[0], &["files", "push", &folder.to_string_lossy(), "--pillar"])?;
+    let pushed = attack.world.saltern(&[0], &["files", "push", &dir.to_string_lossy(), "--pillar"])?;
     ensure!(pushed.status.success(), "{}", said(&pushed));
     Ok(())
 }

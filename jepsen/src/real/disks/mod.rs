@@ -1,7 +1,7 @@
 //! Disks that can lose their power: ext4 on loop devices, in the mount namespace of the run.
 //!
 //! ```text
-//!   folder/disks/master-1.img ─ loop ─▶ folder/master-1/data      cut: FS_IOC_SHUTDOWN without a log flush: what was not
+//!   directory/disks/master-1.img ─ loop ─▶ directory/master-1/data      cut: FS_IOC_SHUTDOWN without a log flush: what was not
 //!                                                                synced is gone, and every later write fails
 //!                                                           mount_again: unmount, mount; ext4 replays its journal
 //! ```
@@ -55,19 +55,19 @@ struct Disk {
 pub struct Disks(BTreeMap<Member, Disk>);
 
 impl Disks {
-    /// Makes and mounts a disk as the data folder of each member, `folder/MEMBER/data`.
-    pub fn make(folder: &Path, members: impl IntoIterator<Item = Member>) -> Result<Self, PowerError> {
+    /// Makes and mounts a disk as the data directory of each member, `directory/MEMBER/data`.
+    pub fn make(dir: &Path, members: impl IntoIterator<Item = Member>) -> Result<Self, PowerError> {
         let mut disks = BTreeMap::new();
         for member in members {
             let name = member.to_string();
             let absent = |error: std::io::Error| PowerError::Absent(format!("{name}: {error}"));
-            let at = folder.join(&name).join("data");
+            let at = dir.join(&name).join("data");
             fs::create_dir_all(&at).map_err(absent)?;
-            fs::create_dir_all(folder.join("disks")).map_err(absent)?;
-            let disk = Disk { image: folder.join("disks").join(format!("{name}.img")), at };
+            fs::create_dir_all(dir.join("disks")).map_err(absent)?;
+            let disk = Disk { image: dir.join("disks").join(format!("{name}.img")), at };
             File::create(&disk.image).and_then(|file| file.set_len(DISK_BYTES)).map_err(absent)?;
             disk.format().and_then(|()| disk.mount()).map_err(PowerError::Absent)?;
-            // A new data folder is empty and its owner's.
+            // A new data directory is empty and its owner's.
             fs::remove_dir(disk.at.join("lost+found")).map_err(absent)?;
             fs::set_permissions(&disk.at, fs::Permissions::from_mode(0o700)).map_err(absent)?;
             disks.insert(member, disk);
@@ -84,7 +84,7 @@ impl Disks {
     pub fn cut(&self, member: Member) -> Result<(), PowerError> {
         let what = "cutting the power";
         let disk = self.of(member, what)?;
-        let cut = File::open(&disk.at).and_then(|folder| shutdown::shut_down(&folder));
+        let cut = File::open(&disk.at).and_then(|dir| shutdown::shut_down(&dir));
         cut.map_err(|error| PowerError::Disk { what, disk: member.to_string(), cause: error.to_string() })
     }
 

@@ -43,11 +43,11 @@ fn library() -> Result<&'static str, Absent> {
     found.ok_or_else(|| Absent("clock: libfaketime is not installed (`ops/setup --lab` installs it)".into()))
 }
 
-/// What a process needs in its environment for its clock to be turned; `folder` is its own.
-pub fn environment(folder: &str) -> Result<Environment, Absent> {
+/// What a process needs in its environment for its clock to be turned; `dir` is its own.
+pub fn environment(dir: &str) -> Result<Environment, Absent> {
     Ok(Environment::from([
         ("LD_PRELOAD".into(), library()?.into()),
-        ("FAKETIME_TIMESTAMP_FILE".into(), format!("{folder}/clock")),
+        ("FAKETIME_TIMESTAMP_FILE".into(), format!("{dir}/clock")),
         ("FAKETIME_NO_CACHE".into(), "1".into()),
         ("DONT_FAKE_MONOTONIC".into(), "1".into()),
         ("FAKETIME_DONT_FAKE_MONOTONIC".into(), "1".into()),
@@ -59,11 +59,11 @@ pub fn forget(environment: &mut Environment) {
     environment.retain(|name, _| name != "LD_PRELOAD" && !name.contains("FAKE"));
 }
 
-/// Turns the clock of the member in `folder`.
-pub fn set(folder: &Path, turn: &str) -> std::io::Result<()> {
-    let next = folder.join("clock.next");
+/// Turns the clock of the member in `dir`.
+pub fn set(dir: &Path, turn: &str) -> std::io::Result<()> {
+    let next = dir.join("clock.next");
     std::fs::write(&next, turn)?;
-    std::fs::rename(next, folder.join("clock"))
+    std::fs::rename(next, dir.join("clock"))
 }
 
 /// Turned clocks.
@@ -102,7 +102,7 @@ impl Nemesis for Clock {
         self.turned = testbed.draw(count, with_leader).await;
         testbed.harm();
         for number in &self.turned {
-            set(&testbed.cluster.fleet.masters[*number].folder, turn)?;
+            set(&testbed.cluster.fleet.masters[*number].dir, turn)?;
         }
         let names = testbed.names(&self.turned);
         Ok(Made::new(format!("clock {word}: {names:?}"), names))
@@ -131,7 +131,7 @@ impl Nemesis for Clock {
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         for number in std::mem::take(&mut self.turned) {
-            set(&testbed.cluster.fleet.masters[number].folder, TRUE)?;
+            set(&testbed.cluster.fleet.masters[number].dir, TRUE)?;
         }
         Ok(())
     }

@@ -58,7 +58,7 @@ impl Harm {
         Self::MarkBits,
     ];
 
-    /// Does it to a data folder; gives what was done. Nothing if there is no such file.
+    /// Does it to a data directory; gives what was done. Nothing if there is no such file.
     pub(super) fn apply(self, data: &Path, rng: &mut ChaCha8Rng) -> anyhow::Result<Option<String>> {
         let log = data.join("log");
         let (path, end) = match self {
@@ -237,10 +237,10 @@ pub(super) async fn rejoin(testbed: &mut Testbed, number: usize, checked: &Check
     testbed.wait_for_voters().await
 }
 
-/// The newest file in `folder` whose name ends so.
-fn newest(folder: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
+/// The newest file in `dir` whose name ends so.
+fn newest(dir: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {
+    for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(ending) {
             found.push(entry.path());
@@ -250,10 +250,10 @@ fn newest(folder: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
     Ok(found.pop())
 }
 
-/// The newest such file in the folders below `folder`, if that is there.
-fn newest_below(folder: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
+/// The newest such file in the directories below `dir`, if that is there.
+fn newest_below(dir: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
     let mut found = Vec::new();
-    let Ok(entries) = fs::read_dir(folder) else { return Ok(None) };
+    let Ok(entries) = fs::read_dir(dir) else { return Ok(None) };
     for entry in entries {
         let path = entry?.path();
         if path.is_dir() {
@@ -265,17 +265,17 @@ fn newest_below(folder: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> 
     Ok(found.pop())
 }
 
-/// The folder of the live tables: the first word of CURRENT, before its checksum.
+/// The directory of the live tables: the first word of CURRENT, before its checksum.
 fn tables(data: &Path) -> anyhow::Result<PathBuf> {
     let current = fs::read_to_string(data.join("state").join("CURRENT"))?;
-    let live = current.split_whitespace().next().context("it names the live folder")?;
+    let live = current.split_whitespace().next().context("it names the live directory")?;
     Ok(data.join("state").join(live))
 }
 
 /// The MANIFEST of an instance.
-fn manifest(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
-    let name = fs::read_to_string(folder.join("CURRENT"))?;
-    Ok(Some(folder.join(name.trim())))
+fn manifest(dir: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let name = fs::read_to_string(dir.join("CURRENT"))?;
+    Ok(Some(dir.join(name.trim())))
 }
 
 #[cfg(test)]
@@ -305,17 +305,17 @@ mod tests {
 
     #[test]
     fn harm_changes_one_bit_or_the_length_and_says_so() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let log = folder.path().join("log");
+        let dir = tempfile::tempdir().expect("a directory");
+        let log = dir.path().join("log");
         fs::create_dir_all(&log).expect("made");
         fs::write(log.join("000003.log"), [7; 1_000]).expect("written");
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let done = Harm::LogBit.apply(folder.path(), &mut rng).expect("done").expect("there is a file");
+        let done = Harm::LogBit.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
         assert!(done.contains("000003.log"), "{done}");
         let bytes = fs::read(log.join("000003.log")).expect("read");
         assert_eq!((bytes.len(), bytes.iter().filter(|byte| **byte != 7).count()), (1_000, 1));
-        Harm::LogEnd.apply(folder.path(), &mut rng).expect("done").expect("there is a file");
+        Harm::LogEnd.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
         assert!(fs::metadata(log.join("000003.log")).expect("there").len() < 1_000);
-        assert_eq!(Harm::Snapshot.apply(folder.path(), &mut rng).expect("done"), None, "there is no snapshot");
+        assert_eq!(Harm::Snapshot.apply(dir.path(), &mut rng).expect("done"), None, "there is no snapshot");
     }
 }

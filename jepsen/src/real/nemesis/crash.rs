@@ -224,7 +224,7 @@ impl Nemesis for Crash {
 }
 
 fn control(testbed: &Testbed, member: Member) -> Control {
-    Control::of(&testbed.folder.join(member.to_string()))
+    Control::of(&testbed.dir.join(member.to_string()))
 }
 
 /// Arms `fault` in a process, which may have been started a moment ago.

@@ -121,7 +121,7 @@ impl Nemesis for KillMinion {
         let victim = Member::Minion(testbed.pick(0..testbed.wanted.workers));
         self.died = testbed.process(victim).take().map(Process::kill).is_some();
         if self.with_jobs {
-            kill_all_of(&testbed.folder.join(victim.to_string()));
+            kill_all_of(&testbed.dir.join(victim.to_string()));
         }
         Ok(Made::new(format!("death of a {}: {victim}", self.name()), [victim.to_string()].into()))
     }

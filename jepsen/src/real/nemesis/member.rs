@@ -129,9 +129,9 @@ async fn token(testbed: &Testbed) -> anyhow::Result<String> {
     }
 }
 
-/// Deletes what is in a folder, which may be a mount, and leaves the folder.
-pub fn empty(folder: &Path) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+/// Deletes what is in a directory, which may be a mount, and leaves the directory.
+pub fn empty(dir: &Path) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() { std::fs::remove_dir_all(&path)? } else { std::fs::remove_file(&path)? }
     }

@@ -102,7 +102,7 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
     let mut lost = Vec::new();
     for member in victims {
         testbed.disks.as_ref().context("no disks of their own")?.cut(*member)?;
-        let data = testbed.folder.join(member.to_string()).join("data");
+        let data = testbed.dir.join(member.to_string()).join("data");
         // A file system that still takes a write has its power.
         if std::fs::write(data.join("power.tmp~"), "on").is_err() {
             lost.push(*member);
@@ -113,7 +113,7 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
             process.kill();
         }
         if let Member::Minion(_) = member {
-            kill_all_of(&testbed.folder.join(member.to_string()));
+            kill_all_of(&testbed.dir.join(member.to_string()));
         }
         testbed.disks.as_ref().context("no disks of their own")?.mount_again(*member)?;
     }

@@ -49,7 +49,7 @@ pub(super) async fn run(load: Load) {
 }
 
 async fn send(site: &Site, minion: &str, counter: u64, rng: &mut ChaCha8Rng) -> Outcome {
-    let fact = site.folder.join(format!("fact-{minion}"));
+    let fact = site.dir.join(format!("fact-{minion}"));
     if let Err(error) = write_fact(&fact, counter) {
         tracing::error!(%error, "the fact of {minion} cannot be written");
         return Outcome::Unknown;

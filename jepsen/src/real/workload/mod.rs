@@ -13,7 +13,7 @@
 //! | [`events`] | listen to every master's stream of events | P2 |
 //! | [`revoke`] | decide on a key and prove it to masters at the same time | P1, P10 |
 //! | [`storms`] | bursts of jobs for the whole swarm | P2, P5 |
-//! | [`pushes`] | push folders against each other, and read their revisions | P12 |
+//! | [`pushes`] | push directories against each other, and read their revisions | P12 |
 //! | [`failover`] | watch who leads, and through whom every minion of the swarm works | P7 |
 //!
 //! **Invariants.** A key, a register and a mine value have one writer each, so what a read may show is known. A write is asked for

@@ -1,4 +1,4 @@
-//! Operators who push folders into the same environment with `saltern files push`, each time at a drawn master.
+//! Operators who push directories into the same environment with `saltern files push`, each time at a drawn master.
 //!
 //! Every file of a push holds its number. Each environment takes fewer pushes than it keeps revisions, so every acknowledged one
 //! has to be readable on every master at the end.
@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 const CLIENTS: u64 = 2;
 
 /// The files of each push.
-const FILES: [&str; 2] = ["top", "folder/below"];
+const FILES: [&str; 2] = ["top", "directory/below"];
 
 /// How long a push may take.
 const PUSH_WITHIN: Duration = Duration::from_secs(20);
@@ -63,8 +63,8 @@ fn environment(number: u64) -> String {
 
 /// Gives the revision, if it was acknowledged.
 async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String> {
-    let tree = tempfile::tempdir_in(&site.folder)?;
-    std::fs::create_dir(tree.path().join("folder"))?;
+    let tree = tempfile::tempdir_in(&site.dir)?;
+    std::fs::create_dir(tree.path().join("directory"))?;
     for file in FILES {
         std::fs::write(tree.path().join(file), format!("{file} {number}"))?;
     }

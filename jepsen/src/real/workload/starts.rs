@@ -47,7 +47,7 @@ pub(super) async fn run(load: Load, number: u64) {
         let (mut job, returns) = if pure {
             (jobs::of("test.echo", token.clone(), &minions), token.clone())
         } else {
-            let job = script(&site.folder, &token, size, takes, batched, &minions);
+            let job = script(&site.dir, &token, size, takes, batched, &minions);
             (job, format!("{token} {}", "x".repeat(size)))
         };
         job.batch = batched.then_some(Batch { size: BatchSize::Minions(BATCH_SIZE), wait_ms: 0, failhard: false });
@@ -64,11 +64,11 @@ pub(super) async fn run(load: Load, number: u64) {
 }
 
 /// A job that leaves its mark and returns its token with some filling.
-fn script(folder: &Path, token: &str, size: usize, takes: &str, batched: bool, minions: &BTreeSet<String>) -> Submit {
-    let mark = format!("'{}'/{token}.${MEMBER_VARIABLE}", folder.join("marks").display());
+fn script(dir: &Path, token: &str, size: usize, takes: &str, batched: bool, minions: &BTreeSet<String>) -> Submit {
+    let mark = format!("'{}'/{token}.${MEMBER_VARIABLE}", dir.join("marks").display());
     let mut work = format!("sleep {takes}");
     if batched {
-        work = execution_log::record(&folder.join(BATCH_LOGS).join(format!("{token}.{BATCH_SIZE}")), &work);
+        work = execution_log::record(&dir.join(BATCH_LOGS).join(format!("{token}.{BATCH_SIZE}")), &work);
     }
     let text = format!(": {token}; echo $$ >>{mark}; {work}; printf '{token} '; head -c {size} /dev/zero | tr '\\0' x");
     jobs::of("cmd.run", text, minions)

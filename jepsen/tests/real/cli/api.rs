@@ -77,9 +77,9 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
     let server = address(&world, 0);
     // A deadline of a millisecond is answered by what it comes to: 503, the outcome is unknown.
     let allowed = "[checks]\nnot_a_server_error.expected-statuses = [\"2xx\", \"3xx\", \"4xx\", 503]\n";
-    std::fs::write(world.folder.path().join("schemathesis.toml"), allowed)?;
+    std::fs::write(world.dir.path().join("schemathesis.toml"), allowed)?;
     let mut command = Command::new(&tool);
-    command.current_dir(world.folder.path()).env("NO_COLOR", "1");
+    command.current_dir(world.dir.path()).env("NO_COLOR", "1");
     command.args(["run", &format!("{server}/v1/openapi.json"), "--tls-verify", "false", "--url", &server]);
     command.args([
         "-H",
@@ -117,7 +117,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     let ci = make("ci", &["--role", "operator", "--function", "test.*", "--target", "minion-1"])?;
     let again = world.saltern(&[1], &["token", "create", "ci", "--role", "viewer"])?;
     assert_eq!(again.status.code(), Some(1), "{}", said(&again));
-    let archive = world.folder.path().join("archive").display().to_string();
+    let archive = world.dir.path().join("archive").display().to_string();
     let last = if ci.ends_with('0') { '1' } else { '0' };
     let wrong = format!("{}{last}", &ci[..ci.len() - 1]);
     // Made at one master a moment ago, good at the others at once.
@@ -139,7 +139,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         ensure!(output.status.code() == Some(exit) && told.contains(words), "{arguments:?}: {told}");
     }
     // A watch ends when its token is no longer valid.
-    let told = world.folder.path().join("told");
+    let told = world.dir.path().join("told");
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
     command
         .args(["event", "watch", "-o", "ndjson"])
@@ -239,7 +239,7 @@ async fn wait_for(file: &Path, tag: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
-    let told = world.folder.path().join("events");
+    let told = world.dir.path().join("events");
     let sockets: Vec<String> =
         world.cluster.fleet.masters.iter().map(|master| format!("unix://{}", master.socket().display())).collect();
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);

@@ -1,7 +1,7 @@
 //! The web page in a browser, by keyboard alone: signing in, a key, a job that is watched while the leader is killed, the report of
 //! a drill; and that every page fits a phone, keeps to its policy and says so when its master is gone.
 //!
-//! With `SALTERN_SCREENSHOTS=FOLDER` every page is photographed, in both colour schemes and in two widths.
+//! With `SALTERN_SCREENSHOTS=DIR` every page is photographed, in both colour schemes and in two widths.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::browser::{Browser, program};
@@ -125,7 +125,7 @@ impl Visit {
 
     /// What every page has to be, however it is looked at.
     fn look_at_every_page(&mut self) -> anyhow::Result<()> {
-        let folder = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
+        let dir = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
         let job = self.browser.value("document.querySelector('main a[href^=\"/ui/jobs/2\"]')?.getAttribute('href')")?;
         let mut pages: Vec<String> = PAGES.map(str::to_owned).to_vec();
         pages.push("/ui/minions/minion-1".into());
@@ -138,18 +138,18 @@ impl Visit {
         }
         for (at, page) in pages.iter().enumerate() {
             for (is_dark, width) in [(false, 1280), (true, 1280), (false, 390), (true, 390)] {
-                if folder.is_none() && (is_dark || width != 390) {
+                if dir.is_none() && (is_dark || width != 390) {
                     continue;
                 }
                 self.browser.look(is_dark, width)?;
                 self.open(page)?;
                 let wide = self.browser.value("document.documentElement.scrollWidth")?;
                 ensure!(wide.as_u64() <= Some(width.into()), "{page} is {wide} pixels wide on a screen of {width}");
-                if let Some(folder) = &folder {
+                if let Some(dir) = &dir {
                     let name: String = page.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
                     let scheme = if is_dark { "dark" } else { "light" };
-                    std::fs::create_dir_all(folder)?;
-                    self.browser.photograph(&folder.join(format!("{at:02}{name}-{width}-{scheme}.png")))?;
+                    std::fs::create_dir_all(dir)?;
+                    self.browser.photograph(&dir.join(format!("{at:02}{name}-{width}-{scheme}.png")))?;
                 }
             }
         }
@@ -229,7 +229,7 @@ async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
         world.cluster.wait(number, "the setting to be known", "/v1/config", told).await?;
     }
     let cluster = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster.to_string();
-    let reports = world.folder.path().join("reports").display().to_string();
+    let reports = world.dir.path().join("reports").display().to_string();
     let mut command = tokio::process::Command::new(&world.cluster.fleet.binaries().cli);
     command.args(["drill", "run", "transfer-leader", "--confirm", &cluster, "--reports", &reports]);
     command.env("SALTERN_SERVER", world.cluster.fleet.server_list()).env("NO_COLOR", "1").kill_on_drop(true);

@@ -17,7 +17,7 @@ const REFUSE_LOOK: Duration = Duration::from_millis(700);
 /// … and how often that: a snapshot is made every 60 entries.
 const REFUSE_LOOKS: u32 = 40;
 
-/// What is done to a data folder whose master was killed.
+/// What is done to a data directory whose master was killed.
 type Harm = fn(&Path) -> anyhow::Result<()>;
 
 /// A world in which every acknowledged value of one setting is known.
@@ -89,7 +89,7 @@ impl Fixture {
         let command =
             format!("saltern-master rejoin --config {}", self.world.cluster.fleet.masters[master].config().display());
         ensure!(words.contains("It does not vote, serve or replicate") && words.contains(&command), "{words}");
-        ensure!(self.data(master).join("quarantine").is_file(), "it is not noted in the data folder");
+        ensure!(self.data(master).join("quarantine").is_file(), "it is not noted in the data directory");
         Ok(words)
     }
 
@@ -143,17 +143,17 @@ impl Fixture {
     }
 }
 
-/// The newest file in `folder` whose name ends so.
-fn newest(folder: &Path, ending: &str) -> anyhow::Result<PathBuf> {
+/// The newest file in `dir` whose name ends so.
+fn newest(dir: &Path, ending: &str) -> anyhow::Result<PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(ending) {
             found.push((entry.file_name(), entry.path()));
         }
     }
     found.sort();
-    found.pop().map(|(_, path)| path).with_context(|| format!("{} holds no file {ending}", folder.display()))
+    found.pop().map(|(_, path)| path).with_context(|| format!("{} holds no file {ending}", dir.display()))
 }
 
 /// Flips one bit of a file, at so many thousandths of its length.
@@ -165,20 +165,20 @@ fn flip(path: &Path, thousandths: usize) -> anyhow::Result<()> {
     Ok(std::fs::write(path, bytes)?)
 }
 
-/// The folder of the live tables: the first word of CURRENT, before its checksum.
+/// The directory of the live tables: the first word of CURRENT, before its checksum.
 fn tables(data: &Path) -> anyhow::Result<PathBuf> {
     let current = std::fs::read_to_string(data.join("state").join("CURRENT"))?;
-    let live = current.split_whitespace().next().context("it names the live folder")?;
+    let live = current.split_whitespace().next().context("it names the live directory")?;
     Ok(data.join("state").join(live))
 }
 
 /// The MANIFEST of an instance.
-fn manifest(folder: &Path) -> anyhow::Result<PathBuf> {
-    let name = std::fs::read_to_string(folder.join("CURRENT"))?;
-    Ok(folder.join(name.trim()))
+fn manifest(dir: &Path) -> anyhow::Result<PathBuf> {
+    let name = std::fs::read_to_string(dir.join("CURRENT"))?;
+    Ok(dir.join(name.trim()))
 }
 
-/// Copies a folder of files and folders.
+/// Copies a directory of files and directories.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -224,12 +224,12 @@ async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception
     fixture.write(&[0, 1, 2], 10).await?;
     fixture.holds(0).await?;
     fixture.world.kill_master(0)?;
-    copy(&fixture.data(0).join("log"), &fixture.world.folder.path().join("yesterday"))?;
+    copy(&fixture.data(0).join("log"), &fixture.world.dir.path().join("yesterday"))?;
     fixture.world.start_master(0)?;
     fixture.world.cluster.wait_for_voters(3).await?;
     fixture
         .suffers("the log of yesterday", 0, |data| {
-            let world = data.ancestors().nth(2).context("the folder of the world")?;
+            let world = data.ancestors().nth(2).context("the directory of the world")?;
             std::fs::remove_dir_all(data.join("log"))?;
             copy(&world.join("yesterday"), &data.join("log"))
         })

@@ -1,4 +1,4 @@
-//! Data folders kept as fixtures: this version starts on them, serves what they held, and goes on.
+//! Data directories kept as fixtures: this version starts on them, serves what they held, and goes on.
 //!
 //! A fixture is made once for every released feature level, by `store/tests/fixtures/make-master`, and never changed.
 
@@ -43,7 +43,7 @@ impl Fixture {
         let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(home.path()).output()?;
         ensure!(unpacked.status.success(), "{}", said(&unpacked));
         let config = home.path().join("master.yaml");
-        let text = std::fs::read_to_string(&config)?.replace("FOLDER", &home.path().display().to_string());
+        let text = std::fs::read_to_string(&config)?.replace("DIR", &home.path().display().to_string());
         std::fs::write(&config, text.replace("127.201.7.1", address) + "advertise: 127.201.7.1\n")?;
         Ok(Self { binaries: Binaries::find()?, home, process: None })
     }
@@ -57,10 +57,10 @@ impl Fixture {
     /// Starts it on the day on which the fixture was made: results are kept for a day, and would be forgotten while they are looked at.
     fn start(&mut self) -> anyhow::Result<()> {
         let log = std::fs::File::create(self.home.path().join("said"))?;
-        let folder = self.home.path().display().to_string();
+        let dir = self.home.path().display().to_string();
         std::fs::write(self.home.path().join("clock"), MADE)?;
         let mut master = self.master("run");
-        master.envs(clock::environment(&folder)?).env("TZ", "UTC");
+        master.envs(clock::environment(&dir)?).env("TZ", "UTC");
         self.process = Some(master.stdout(Stdio::null()).stderr(log).spawn()?);
         Ok(())
     }
@@ -126,8 +126,8 @@ fn holds(found: &Value, expected: &Value) -> bool {
 }
 
 fn fixtures() -> anyhow::Result<Vec<PathBuf>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/tests/fixtures");
-    let mut found: Vec<PathBuf> = std::fs::read_dir(folder)?.flatten().map(|entry| entry.path()).collect();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/tests/fixtures");
+    let mut found: Vec<PathBuf> = std::fs::read_dir(dir)?.flatten().map(|entry| entry.path()).collect();
     found.retain(|path| path.to_string_lossy().ends_with(".tar.gz"));
     found.sort();
     ensure!(!found.is_empty(), "there are no fixtures");
@@ -135,7 +135,7 @@ fn fixtures() -> anyhow::Result<Vec<PathBuf>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_folder_of_every_earlier_version_is_started_on_and_holds_what_it_held() -> anyhow::Result<()> {
+async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_it_held() -> anyhow::Result<()> {
     for (number, archive) in fixtures()?.iter().enumerate() {
         let name = archive.display();
         let mut fixture = Fixture::unpack(archive, &format!("127.201.8.{}", number + 1))?;
@@ -173,7 +173,7 @@ async fn a_data_folder_of_every_earlier_version_is_started_on_and_holds_what_it_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_folder_of_a_newer_version_is_refused_by_name_and_left_as_it_is() -> anyhow::Result<()> {
+async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_is() -> anyhow::Result<()> {
     let archives = fixtures()?;
     let mut fixture = Fixture::unpack(&archives[0], "127.201.9.1")?;
     let data = fixture.home.path().join("data");

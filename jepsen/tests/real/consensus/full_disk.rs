@@ -197,10 +197,10 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
 /// Moves the second master's data to a small disk of its own.
 async fn move_to_small_disk(fixture: &mut Fixture) -> anyhow::Result<Volume> {
     fixture.world.kill_master(1)?;
-    let (data, kept) = (fixture.data(1), fixture.world.folder.path().join("kept"));
+    let (data, kept) = (fixture.data(1), fixture.world.dir.path().join("kept"));
     std::fs::rename(&data, &kept)?;
     std::fs::create_dir(&data)?;
-    let volume = Volume::make(fixture.world.folder.path().join("volume.img"), data.clone())?;
+    let volume = Volume::make(fixture.world.dir.path().join("volume.img"), data.clone())?;
     run("cp", &["-a", &format!("{}/.", kept.display()), &data.display().to_string()])?;
     fixture.world.start_master(1)?;
     fixture.world.cluster.wait_for_voters(3).await?;
@@ -213,8 +213,8 @@ fn in_namespace(test: &str) -> anyhow::Result<Option<()>> {
         return Ok(None);
     }
     let may = |output: std::io::Result<std::process::Output>| output.is_ok_and(|output| output.status.success());
-    let folder = tempfile::tempdir()?;
-    let mount = format!("mount -t tmpfs none {}", folder.path().display());
+    let dir = tempfile::tempdir()?;
+    let mount = format!("mount -t tmpfs none {}", dir.path().display());
     let mounts = may(Command::new("unshare").args(["-m", "sh", "-c", &mount]).output());
     ensure!(mounts, "this user may not mount file systems (unshare -m): `ops/test` leaves this test out there");
     namespace::run_inside("-m", test).map(Some)

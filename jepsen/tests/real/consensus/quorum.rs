@@ -68,7 +68,7 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
     world.start_master(away)?;
     let caught_up = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(60_699);
     world.cluster.wait(away, "the newest setting", "/v1/config", caught_up).await?;
-    let log = std::fs::read_to_string(world.cluster.fleet.masters[away].folder.join("log"))?;
+    let log = std::fs::read_to_string(world.cluster.fleet.masters[away].dir.join("log"))?;
     assert!(log.contains("installed a snapshot"), "it came by snapshot, not by the log:\n{log}");
     let view =
         jobs::run(&mut world.cluster.client(away), &jobs::for_all("test.ping", &[]), Duration::from_secs(30)).await?;

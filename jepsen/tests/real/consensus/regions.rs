@@ -165,13 +165,13 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
 }
 
 /// Two masters in one site, and one 100 ms away that is too far to vote under the profile that was chosen.
-async fn with_a_far_master(folder: &std::path::Path) -> anyhow::Result<Cluster> {
+async fn with_a_far_master(dir: &std::path::Path) -> anyhow::Result<Cluster> {
     let plan = Plan {
         masters: 3,
         minions: 1,
         regions: ["eu", "eu", "ap"].map(str::to_owned).to_vec(),
         distances: Some(Distances::equal(ROUND_TRIP)),
-        folder: folder.to_path_buf(),
+        dir: dir.to_path_buf(),
         master_extra: "profile: lan\n".into(),
         ..Plan::default()
     };
@@ -191,8 +191,8 @@ async fn with_a_far_master(folder: &std::path::Path) -> anyhow::Result<Cluster> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads() -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-    let mut cluster = with_a_far_master(folder.path()).await?;
+    let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+    let mut cluster = with_a_far_master(dir.path()).await?;
     let role = |status: &ClusterStatus, name: &str| {
         status.members.iter().find(|member| member.name == name).map(|member| (member.role.clone(), member.state))
     };
@@ -204,7 +204,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
 
     // A minion that knows no other master attaches to the learner, and its key is decided elsewhere.
     let (minion, far) = (&cluster.fleet.minions[0], &cluster.fleet.masters[2]);
-    std::fs::create_dir_all(&minion.folder)?;
+    std::fs::create_dir_all(&minion.dir)?;
     let (port, pin) = (cluster.fleet.ports().session, &cluster.ca_fingerprint);
     let data = minion.data();
     let config = format!(

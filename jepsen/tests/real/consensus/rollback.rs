@@ -1,4 +1,4 @@
-//! A master of three is put back to a copy of its data folder that is twelve seconds old, under load: no acknowledged job is lost,
+//! A master of three is put back to a copy of its data directory that is twelve seconds old, under load: no acknowledged job is lost,
 //! no master stops, and writes go on.
 
 use anyhow::{Context, ensure};
@@ -27,7 +27,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Three masters under load, and a copy of the second one's folder.
+    /// Three masters under load, and a copy of the second one's directory.
     async fn new() -> anyhow::Result<Self> {
         let mut world = World::up(3, 1).await?;
         let (mut client, stop) = (world.cluster.client_of(&[0, 1, 2]), CancellationToken::new());
@@ -55,7 +55,7 @@ impl Fixture {
     }
 
     fn copy(&self) -> PathBuf {
-        self.world.folder.path().join("copy")
+        self.world.dir.path().join("copy")
     }
 
     /// Lets the copy grow old, then kills the second master and puts the copy back.

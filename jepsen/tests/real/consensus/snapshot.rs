@@ -59,12 +59,12 @@ async fn until(what: &str, mut met: impl FnMut() -> anyhow::Result<bool>) -> any
 
 /// Bytes of the snapshot that is on its way into `data`.
 fn arrived(data: &Path) -> u64 {
-    let below = |folder: &Path| -> Vec<std::fs::DirEntry> {
-        std::fs::read_dir(folder).map(|entries| entries.flatten().collect()).unwrap_or_default()
+    let below = |dir: &Path| -> Vec<std::fs::DirEntry> {
+        std::fs::read_dir(dir).map(|entries| entries.flatten().collect()).unwrap_or_default()
     };
     let receptions = below(&data.join("snapshots")).into_iter().map(|entry| entry.path());
     let receptions = receptions.filter(|path| path.is_dir() && path.to_string_lossy().contains("recv-"));
-    let sizes = receptions.flat_map(|folder| below(&folder)).filter_map(|file| Some(file.metadata().ok()?.len()));
+    let sizes = receptions.flat_map(|dir| below(&dir)).filter_map(|file| Some(file.metadata().ok()?.len()));
     sizes.sum()
 }
 

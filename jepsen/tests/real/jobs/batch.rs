@@ -41,9 +41,9 @@ fn stands(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal() -> anyhow::Result<()> {
     let mut world = World::up(3, MINIONS).await?;
-    let file = world.folder.path().join("marks");
+    let file = world.dir.path().join("marks");
     // Minions beyond a number wait, so that the batch is under way at each step below on any machine.
-    let limit = world.folder.path().join("limit");
+    let limit = world.dir.path().join("limit");
     let allow = |minions: usize| std::fs::write(&limit, minions.to_string());
     allow(2 * WIDTH)?;
     let (marks, allowed) = (file.display(), limit.display());

@@ -33,7 +33,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     let mut client = world.cluster.client(0);
 
     // A first batch shows which minion gets the first slot.
-    let probe = world.folder.path().join("probe");
+    let probe = world.dir.path().join("probe");
     jobs::run(&mut client, &batch_of_one(&probe, "true"), SETTLE).await?;
     let order = execution_log::read(&probe)?;
     let [first, second] = &order[..] else { anyhow::bail!("expected two executions, found {order:?}") };
@@ -41,8 +41,8 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     let cut_off = cut_off.and_then(|minion| minion.process.as_ref()).context("the first minion runs")?;
 
     // The command runs for as long as `hold` exists, so a first host that starts it is still running when its slot expires.
-    let log = world.folder.path().join("executions");
-    let hold = world.folder.path().join("hold");
+    let log = world.dir.path().join("executions");
+    let hold = world.dir.path().join("hold");
     std::fs::write(&hold, "")?;
     let script = format!("while [ -e '{}' ]; do sleep 0.1; done", hold.display());
     drop_outgoing_packets(cut_off.id(), world.cluster.fleet.ports().session)?;

@@ -17,7 +17,7 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
     for minion in &mut world.cluster.fleet.minions {
         minion.process.take().ok_or_else(|| anyhow::anyhow!("{} runs", minion.id))?.kill();
     }
-    let marks = world.folder.path().join("marks");
+    let marks = world.dir.path().join("marks");
     let shell = format!("echo started >> {}", marks.display());
     let mut queued = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell.into()]);
     queued.ttl_ms = Some(DAY_MS);

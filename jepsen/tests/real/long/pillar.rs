@@ -46,20 +46,20 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
     let path = lab.run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH")).context("run ops/setup --all")?;
     let free = || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
-    let (vault, web, folder) = (free()?, free()?, lab.world.folder.path().to_owned());
+    let (vault, web, dir) = (free()?, free()?, lab.world.dir.path().to_owned());
     let tools = format!("export PATH={path} VAULT_ADDR=http://{vault} VAULT_TOKEN=root");
     let serve = |line: String| {
         Process::start(
             "server",
             Path::new("bash"),
             &["-c".into(), format!("{tools}; exec {line}")],
-            &folder,
+            &dir,
             &Default::default(),
         )
     };
     let server =
         serve(format!("vault server -dev -dev-no-store-token -dev-root-token-id=root -dev-listen-address={vault}"))?;
-    let _web = serve(format!("python3 -m http.server -d {}/www -b {} {}", folder.display(), web.ip(), web.port()))?;
+    let _web = serve(format!("python3 -m http.server -d {}/www -b {} {}", dir.display(), web.ip(), web.port()))?;
     lab.write("www/Linux/minion-1", r#"{"web": "from-http"}"#)?;
     lab.write("prod/top.sls", "prod: {'*': [stage]}")?;
     lab.write("prod/stage.sls", "stage: from-prod")?;
@@ -68,7 +68,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     lab.run(&format!("{tools}; {ENCRYPT}\n{FILL_VAULT}"))?;
     lab.world.cluster.fleet.masters[0].environment.extend([("PATH".into(), path)]);
     configure(&mut lab, 0, "gpg_keydir: $LAB/keys\npillar_roots: {prod: [$LAB/prod]}\n").await?;
-    lab.until("saltern pillar show minion-1 | grep from-prod").context("the top file of a watched folder counts")?;
+    lab.until("saltern pillar show minion-1 | grep from-prod").context("the top file of a watched directory counts")?;
     lab.push("pillar", &[("top.sls", "base: {'*': [sops]}")])?;
     lab.says("saltern pillar show minion-1", 0, &["from-sops"]).context("without pillar_host_access")?;
     configure(&mut lab, 0, &SOURCES.replace("VAULT", &vault.to_string()).replace("WEB", &web.to_string())).await?;
@@ -210,7 +210,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     start(&mut lab, 0).await?;
     lab.run(arrive)?;
 
-    let (archive, data) = (lab.world.folder.path().join("archive"), lab.world.cluster.fleet.masters[0].data());
+    let (archive, data) = (lab.world.dir.path().join("archive"), lab.world.cluster.fleet.masters[0].data());
     lab.world.kill_master(0)?;
     fs::remove_dir_all(&data)?;
     restore(&lab.world, 0, &archive)?;

@@ -1,4 +1,4 @@
-//! A plan keeps its pillar and its revision for as long as they are usable, and holds for requisites, folders and edits.
+//! A plan keeps its pillar and its revision for as long as they are usable, and holds for requisites, directories and edits.
 
 use crate::support::shell::Shell;
 use saltern_jepsen::real::World;

@@ -62,7 +62,7 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
     };
     tokio::time::timeout(SETTLE, begun).await.context("the loss of the repository went unnoticed")??;
     eventually(async || {
-        let log = fs::read_to_string(world.cluster.fleet.masters[1].folder.join("log"))?;
+        let log = fs::read_to_string(world.cluster.fleet.masters[1].dir.join("log"))?;
         ensure!(log.contains("fetching from master-1 failed: it does not answer"), "{log}");
         Ok(())
     })
@@ -88,7 +88,7 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     damage(packs(&world, 0)?)?;
     world.start_master(0)?;
     says(&world, 0, "doctor", "move it away and push again").await?;
-    let archive = world.folder.path().join("archive");
+    let archive = world.dir.path().join("archive");
     says(&world, 0, &format!("snapshot save {}.corrupt", archive.display()), "Saved without the files").await?;
     says(&world, 0, "cluster status", "written without the files of an environment").await?;
     // Backups without the files make room for each other, but the last one with them stays.

@@ -17,7 +17,7 @@ mod machine {
     use super::*;
 
     #[test]
-    fn under_the_shipped_unit_folders_ssh_and_pushes_work_or_name_their_remedy() -> anyhow::Result<()> {
+    fn under_the_shipped_unit_directories_ssh_and_pushes_work_or_name_their_remedy() -> anyhow::Result<()> {
         let Binaries { master, minion, cli, .. } = Binaries::find()?;
         let mut machine = Command::new(format!("{REPOSITORY}/jepsen/salt/machine"));
         machine.args(["-pgit", "-pacl", "-popenssh-server", "-x."]);
@@ -25,10 +25,10 @@ mod machine {
             .args([format!("-m{}:/opt/saltern-master", master.display()), format!("-m{}:/opt/saltern", cli.display())]);
         machine.args([format!("-m{REPOSITORY}/ops/deploy/systemd:/opt/units"), format!("-m{HERE}:/opt/test")]);
         machine.args(["-pgpg", "-pgpg-agent", &format!("-m{}:/opt/saltern-minion", minion.display())]);
-        // A RocksDB that was not compiled in lies in a home folder, which the unit hides.
+        // A RocksDB that was not compiled in lies in a home directory, which the unit hides.
         let linked = String::from_utf8(Command::new("ldd").arg(&master).output()?.stdout)?;
         let rocksdb = linked.split_whitespace().find_map(|word| word.split_once("/librocksdb"));
-        machine.args(rocksdb.map(|(folder, _)| format!("-m{folder}:/opt/libraries")));
+        machine.args(rocksdb.map(|(dir, _)| format!("-m{dir}:/opt/libraries")));
         let output = machine.arg("/opt/test/unit.sh").output()?;
         ensure!(output.status.success(), "{}", said(&output));
         Ok(())

@@ -63,7 +63,7 @@ fn returns_of(view: &JobView) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_taken_under_load_is_restored_on_fresh_folders_and_minions_follow() -> anyhow::Result<()> {
+async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_follow() -> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
     let mut client = world.cluster.client(0);
     let send = {
@@ -75,14 +75,14 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_folders_and_minions_foll
     jobs::run(&mut client, &send, SETTLE).await?;
     // A job that its minion has not heard of: it must not run after the restore.
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let mark = world.folder.path().join("mark");
+    let mark = world.dir.path().join("mark");
     let open =
         jobs::submit(&mut client, &job_of("minion-2", &format!("echo ran >> {}", mark.display()), 600_000)).await?;
 
     // The backup is taken while settings are written and jobs run, through all masters.
     let writer = Writer::start(&world, &[0, 1, 2]);
     writer.wait_for(20).await?;
-    let archive = world.folder.path().join("backup.archive");
+    let archive = world.dir.path().join("backup.archive");
     let revision = save(&world, &[1], &archive)?;
     writer.wait_for(20).await?;
     let acknowledged = writer.stop().await?;
@@ -90,7 +90,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_folders_and_minions_foll
     ensure!(acknowledged.jobs.iter().any(|write| write.upto <= revision), "and was there before");
     let before = Seen::at(&world, 0).await?;
 
-    // Another life: three fresh folders, the first one restored, the others joined.
+    // Another life: three fresh directories, the first one restored, the others joined.
     for number in 0..3 {
         world.kill_master(number)?;
         let data = world.cluster.fleet.masters[number].data();
@@ -169,11 +169,11 @@ fn untouched(data: &Path) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let backups = folder.path().join("scheduled");
+    let dir = tempfile::tempdir()?;
+    let backups = dir.path().join("scheduled");
     let master_extra = format!("backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 2\n", backups.display());
     let mut world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
-    let archive = folder.path().join("archive");
+    let archive = dir.path().join("archive");
     let revision = save(&world, &[0], &archive)?;
     ensure!(revision > 0);
     let again = world.saltern(&[0], &["snapshot", "save", &archive.display().to_string()])?;
@@ -198,7 +198,7 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     std::fs::rename(&data, data.with_file_name("former"))?;
 
     let whole = std::fs::read(&archive)?;
-    let bent = folder.path().join("bent");
+    let bent = dir.path().join("bent");
     let mut wrong: Vec<(String, Vec<u8>)> = vec![("another file".into(), b"hello".repeat(99))];
     for thousandths in [1, 999] {
         let at = (whole.len() * thousandths / 1000).min(whole.len() - 1);
@@ -235,11 +235,11 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     {
         let died = backup_steps::try_restore(&world, 0, &archive, None, Some(spec))?;
         ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
-        ensure!(!data.join("master.json").exists(), "{spec}: it counts as a master's folder");
+        ensure!(!data.join("master.json").exists(), "{spec}: it counts as a master's directory");
     }
     restore(&world, 0, &archive)?;
     let again = backup_steps::try_restore(&world, 0, &archive, None, None)?;
-    ensure!(again.status.code() == Some(78), "over a master's folder: {}", said(&again));
+    ensure!(again.status.code() == Some(78), "over a master's directory: {}", said(&again));
     let checked = master_command(&world, 0, &["check"])?;
     ensure!(checked.status.success(), "{}", said(&checked));
     world.start_master(0)?;

@@ -91,10 +91,10 @@ async fn allowed(world: &mut World) -> anyhow::Result<String> {
 
 /// `saltern drill run` with a scenario in a file.
 fn command(world: &World, scenario: &Scenario, cluster: &str, more: &[&str]) -> anyhow::Result<Command> {
-    let file = world.folder.path().join(format!("{}.yaml", scenario.id));
+    let file = world.dir.path().join(format!("{}.yaml", scenario.id));
     // What is JSON is YAML.
     std::fs::write(&file, serde_json::to_string_pretty(scenario)?)?;
-    let (file, reports) = (file.display().to_string(), world.folder.path().join("reports").display().to_string());
+    let (file, reports) = (file.display().to_string(), world.dir.path().join("reports").display().to_string());
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
     command.args(["drill", "run", &file, "--confirm", cluster, "--reports", &reports, "-o", "json"]).args(more);
     command.env("SALTERN_SERVER", world.cluster.fleet.server_list()).env("NO_COLOR", "1");
@@ -168,7 +168,7 @@ fn the_leader_crashed(world: &World, report: &Value) -> anyhow::Result<()> {
     let master = master.with_context(|| format!("{report:#}"))?;
     assert!(report["findings"]["recovery"]["elect_ms"].is_u64(), "another one led: {report:#}");
     assert!(report["forecast"]["write_gap_ms"].is_array(), "it was foretold: {report:#}");
-    let log = std::fs::read_to_string(master.folder.join("log"))?;
+    let log = std::fs::read_to_string(master.dir.join("log"))?;
     assert!(log.contains("a drill has this master down for 2500 ms"), "{log}");
     Ok(())
 }
@@ -177,7 +177,7 @@ async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
     let shown = world.cluster.client(1).get::<Value>("/v1/drills", "").await?.value;
     assert_eq!(shown.as_array().map(Vec::len), Some(SHORT.len()), "masters keep the reports: {shown}");
     assert_eq!(shown[0]["verdict"], "pass", "{shown}");
-    let runs: Vec<_> = std::fs::read_dir(world.folder.path().join("reports"))?.flatten().collect();
+    let runs: Vec<_> = std::fs::read_dir(world.dir.path().join("reports"))?.flatten().collect();
     assert_eq!(runs.len(), SHORT.len(), "{runs:?}");
     for run in runs {
         for file in ["report.html", "report.json", "junit.xml", "notes.ndjson"] {
@@ -209,12 +209,12 @@ async fn the_audit_log_names_each_drill_once(world: &World) -> anyhow::Result<()
 
 /// A cluster whose masters have a planted bug.
 async fn planted(bug: &str, minions: usize) -> anyhow::Result<World> {
-    let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+    let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
     let mut environment = faults::environment();
     environment.insert("SALTERN_PLANTED".into(), bug.into());
-    let plan = Plan { masters: 3, minions, folder: folder.path().into(), environment, ..Plan::default() };
+    let plan = Plan { masters: 3, minions, dir: dir.path().into(), environment, ..Plan::default() };
     let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
-    Ok(World { cluster, folder })
+    Ok(World { cluster, dir })
 }
 
 /// Has the master lead that `minion-1` works through. Three minions may well have left out the one that led.
@@ -231,7 +231,7 @@ async fn lead_where_a_minion_is(world: &World) -> anyhow::Result<usize> {
 
 /// Whether this master runs with the bug.
 fn has(world: &World, number: usize, bug: &str) -> anyhow::Result<bool> {
-    let log = std::fs::read_to_string(world.cluster.fleet.masters[number].folder.join("log"))?;
+    let log = std::fs::read_to_string(world.cluster.fleet.masters[number].dir.join("log"))?;
     Ok(log.contains(&format!("planted on purpose: {bug}")))
 }
 
@@ -358,8 +358,8 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
 #[test]
 fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
     let cli = saltern_lab::fleet::binaries::Binaries::find()?.cli;
-    let folder = tempfile::tempdir()?;
-    let write = folder.path().display().to_string();
+    let dir = tempfile::tempdir()?;
+    let write = dir.path().display().to_string();
     let words = ["drill", "schedule", "leader-crash", "--on-calendar", "Tue *-*-* 10:00", "--confirm", "4f1c2a90"];
     let program = cli.display().to_string();
     let written = Command::new(&cli).args(words).args(["--write", &write, "--program", &program]).output()?;

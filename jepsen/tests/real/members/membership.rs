@@ -39,13 +39,13 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// One master that leads, and the folders of four more.
+    /// One master that leads, and the directories of four more.
     async fn begin() -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let plan = Plan {
             masters: MASTERS,
             minions: MINIONS,
-            folder: folder.path().to_path_buf(),
+            dir: dir.path().to_path_buf(),
             master_extra: CALM.into(),
             environment: saltern_jepsen::real::faults::environment(),
             ..Plan::default()
@@ -54,7 +54,7 @@ impl Fixture {
         let ca_fingerprint = fleet.init()?;
         fleet.start_master(0)?;
         let cluster = Cluster { fleet, ca_fingerprint };
-        let mut fixture = Self { world: World { cluster, folder }, members: vec![0] };
+        let mut fixture = Self { world: World { cluster, dir }, members: vec![0] };
         fixture.voters(1).await?;
         Ok(fixture)
     }

@@ -105,11 +105,11 @@ async fn read(world: &World, path: &str) -> anyhow::Result<String> {
 /// Every line is an object that says when, how bad and what; of an election it says the term, of a job its jid.
 fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
     let fleet = &world.cluster.fleet;
-    let read = |folder: &Path| -> anyhow::Result<Vec<Value>> {
-        let text = std::fs::read_to_string(folder.join("log"))?;
+    let read = |dir: &Path| -> anyhow::Result<Vec<Value>> {
+        let text = std::fs::read_to_string(dir.join("log"))?;
         text.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned())).collect()
     };
-    let (master, minion) = (read(&fleet.masters[0].folder)?, read(&fleet.minions[0].folder)?);
+    let (master, minion) = (read(&fleet.masters[0].dir)?, read(&fleet.minions[0].dir)?);
     for line in master.iter().chain(&minion) {
         ensure!(line["timestamp"].is_string() && line["level"].is_string() && line["message"].is_string(), "{line}");
     }
@@ -121,18 +121,18 @@ fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
 
 /// Both programs say that they are ready, how they are, again and again that they are alive, and that they end.
 async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
-    let folders = [world.cluster.fleet.masters[0].folder.clone(), world.cluster.fleet.minions[0].folder.clone()];
+    let dirs = [world.cluster.fleet.masters[0].dir.clone(), world.cluster.fleet.minions[0].dir.clone()];
     let mut sockets = Vec::new();
-    for folder in &folders {
-        sockets.push(UnixDatagram::bind(folder.join("notify"))?);
+    for dir in &dirs {
+        sockets.push(UnixDatagram::bind(dir.join("notify"))?);
     }
-    let environment = |folder: &Path| {
-        let socket = folder.join("notify").display().to_string();
+    let environment = |dir: &Path| {
+        let socket = dir.join("notify").display().to_string();
         [("NOTIFY_SOCKET".to_owned(), socket), ("WATCHDOG_USEC".to_owned(), "1000000".to_owned())]
     };
     let fleet = &mut world.cluster.fleet;
-    fleet.masters[0].environment.extend(environment(&folders[0]));
-    fleet.minions[0].environment.extend(environment(&folders[1]));
+    fleet.masters[0].environment.extend(environment(&dirs[0]));
+    fleet.minions[0].environment.extend(environment(&dirs[1]));
     let master = fleet.masters[0].process.take().context("it runs")?;
     let minion = fleet.minions[0].process.take().context("it runs")?;
     for mut process in [master, minion] {

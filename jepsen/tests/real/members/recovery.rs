@@ -46,20 +46,20 @@ fn apply_words(world: &World, cluster: &str) -> Vec<String> {
     words.into_iter().chain(world.cluster.fleet.root_key()).collect()
 }
 
-/// On a copy of the survivor's folder, the command dies at `spec` and is run again: the same comes of it.
+/// On a copy of the survivor's directory, the command dies at `spec` and is run again: the same comes of it.
 fn dies_and_is_repeated(world: &World, survivor: usize, spec: &str, cluster: &str) -> anyhow::Result<()> {
     let data = world.cluster.fleet.masters[survivor].data();
     let twin = data.with_file_name("twin");
     copy(&data, &twin)?;
-    let folder = twin.display().to_string();
+    let dir = twin.display().to_string();
     let mut apply = apply_words(world, cluster);
-    apply.extend(["--data-dir".into(), folder.clone()]);
+    apply.extend(["--data-dir".into(), dir.clone()]);
     let apply: Vec<&str> = apply.iter().map(String::as_str).collect();
     let mut dying = Command::new(&world.cluster.fleet.binaries().master);
     dying.args(&apply).arg("-c").arg(world.cluster.fleet.masters[survivor].config()).env(FAULTS, spec);
     let died = dying.output()?;
     ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
-    let checked = master_command(world, survivor, &["check", "--data-dir", &folder])?;
+    let checked = master_command(world, survivor, &["check", "--data-dir", &dir])?;
     ensure!(checked.status.success(), "{spec}: {}", said(&checked));
     let again = master_command(world, survivor, &apply)?;
     ensure!(again.status.success(), "{spec}: {}", said(&again));
@@ -198,7 +198,7 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
         world.start_master(*number)?;
     }
     world.cluster.wait_for_serving(lost[0], SETTLE).await.context("the lost ones are a quorum of the past")?;
-    let mark = world.folder.path().join("mark");
+    let mark = world.dir.path().join("mark");
     let command = job_of("*", &format!("echo ran >> {}", mark.display()), 1_000);
     let view = jobs::run(&mut world.cluster.client(lost[0]), &command, SETTLE).await?;
     ensure!(view.returns.is_empty() && view.missing.len() == 2, "minions obeyed lost masters: {view:?}");

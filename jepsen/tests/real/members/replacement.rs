@@ -19,7 +19,7 @@ fn add_line(world: &mut World, number: usize, line: &str) -> anyhow::Result<()> 
 async fn directories_of_a_lost_master_are_reported_until_another_master_takes_them_over() -> anyhow::Result<()> {
     let mut world = World::calm(3, 0).await?;
     let shell = Shell::of(&world)?;
-    let file_roots = format!("file_roots: {{base: [{}/salt]}}", world.folder.path().display());
+    let file_roots = format!("file_roots: {{base: [{}/salt]}}", world.dir.path().display());
     shell.run("mkdir $LAB/salt && echo first > $LAB/salt/motd")?;
     add_line(&mut world, 2, &file_roots)?;
     shell.until("saltern files show motd | grep first")?;
@@ -43,7 +43,7 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
 
 /// Starts Prometheus with the shipped configuration, in which only the targets and the interval are replaced.
 fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Result<Process> {
-    let lab = world.folder.path();
+    let lab = world.dir.path();
     let fleet = &world.cluster.fleet;
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/deploy/prometheus");
 

@@ -34,7 +34,7 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
     let mut swarm = attach(&world, minion_extra).await?;
     let stop = CancellationToken::new();
     let stream = tokio::spawn(stream(world.cluster.client_of(&[0, 1, 2]), stop.clone()));
-    let marks = Burst::new(&world.folder.path().join("rolling"), 0.3)?;
+    let marks = Burst::new(&world.dir.path().join("rolling"), 0.3)?;
     let marking = tokio::spawn(mark(marks, world.cluster.client_of(&[1, 2, 0]), stop.clone()));
     let lost_before = swarm.figures().await?.lost;
     let clock = SystemClock::new();
@@ -73,7 +73,7 @@ async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
         program: fleet.binaries().swarm.clone(),
         count: SWARM,
         workers: None,
-        folder: world.folder.path().join("swarm"),
+        dir: world.dir.path().join("swarm"),
         masters: fleet.masters.iter().map(|master| format!("{}:{session}", master.address)).collect(),
         ca_fingerprint: world.cluster.ca_fingerprint.clone(),
         extra,

@@ -31,10 +31,10 @@ fn assert_refused(output: &Output, code: i32, parts: &[&str]) {
 
 #[test]
 fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("data");
-    let config = folder.path().join("master.yaml");
-    let root_key = folder.path().join("root.key").display().to_string();
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("data");
+    let config = dir.path().join("master.yaml");
+    let root_key = dir.path().join("root.key").display().to_string();
     let init = ["init", "--root-key", &root_key];
     let cases = [
         ("interfase: 127.0.0.1\n", vec!["interfase", "master.yaml"]),
@@ -45,28 +45,28 @@ fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
     for (line, parts) in cases {
         std::fs::write(&config, format!("data_dir: {}\n{line}", data.display())).expect("a file");
         assert_refused(&master(&init, &config), 78, &parts);
-        assert!(!data.exists(), "{line} left a data folder");
+        assert!(!data.exists(), "{line} left a data directory");
     }
     std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", config.display())).expect("a file");
     assert_refused(&master(&init, &config), 78, &["master.yaml"]);
     std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", data.display())).expect("a file");
     assert_refused(&master(&["run"], &config), 78, &["init", "join"]);
-    assert!(!data.exists(), "run left a data folder");
+    assert!(!data.exists(), "run left a data directory");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_used_port_and_a_used_folder_are_named() -> anyhow::Result<()> {
+async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
-    let folder = world.cluster.fleet.masters[0].folder.clone();
-    let running = std::fs::read_to_string(folder.join("master.yaml"))?;
+    let dir = world.cluster.fleet.masters[0].dir.clone();
+    let running = std::fs::read_to_string(dir.join("master.yaml"))?;
 
-    // The same folder, other ports.
+    // The same directory, other ports.
     let ports = world.cluster.fleet.ports();
     let mut moved = running.clone();
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {
         moved = moved.replace(&format!("_port: {port}\n"), &format!("_port: {}\n", port + 300));
     }
-    let second = folder.join("second.yaml");
+    let second = dir.join("second.yaml");
     std::fs::write(&second, moved.replace("master.sock", "second.sock"))?;
     assert_refused(&master(&["run"], &second), 75, &["data", "in use"]);
     assert!(world.cluster.fleet.first_dead().is_none(), "the first master goes on");
@@ -76,7 +76,7 @@ async fn a_used_port_and_a_used_folder_are_named() -> anyhow::Result<()> {
     world.kill_master(0)?;
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {
         let taken = TcpListener::bind((address, port))?;
-        assert_refused(&master(&["run"], &folder.join("master.yaml")), 78, &[&port.to_string()]);
+        assert_refused(&master(&["run"], &dir.join("master.yaml")), 78, &[&port.to_string()]);
         drop(taken);
     }
     world.start_master(0)?;
@@ -124,7 +124,7 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_folder_of_another_master_is_refused_and_a_lone_master_is_not_sent_to_rejoin() -> anyhow::Result<()> {
+async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sent_to_rejoin() -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
     world.kill_master(0)?;
     let config = world.cluster.fleet.masters[0].config();

@@ -1,4 +1,4 @@
-//! A machine is copied with its minion's data folder.
+//! A machine is copied with its minion's data directory.
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};

@@ -37,8 +37,8 @@ async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
     }
     wait_for_starts(&burst, 6).await?;
     for number in 0..2 {
-        let folder = world.cluster.fleet.minions[number].folder.clone();
-        assert!(kill_all_of(&folder) > 1, "the minion and its jobs were running");
+        let dir = world.cluster.fleet.minions[number].dir.clone();
+        assert!(kill_all_of(&dir) > 1, "the minion and its jobs were running");
         world.cluster.fleet.minions[number].process = None;
         world.cluster.fleet.start_minion(number)?;
     }
@@ -63,7 +63,7 @@ async fn wait_for_starts(burst: &saltern_lab::fleet::burst::Burst, count: usize)
 async fn mine_data_sent_through_one_master_is_read_through_another_before_and_after_a_failover() -> anyhow::Result<()> {
     let wish = Wish { masters: 3, minions: 3, ..Wish::default() };
     let mut world = World::of(wish).await?;
-    let fact = world.folder.path().join("fact");
+    let fact = world.dir.path().join("fact");
     for round in 0..4 {
         let value = format!("value {round}");
         std::fs::write(&fact, &value)?;

@@ -1,4 +1,4 @@
-//! A minion whose host is in trouble: its disk is full or read-only, a folder has vanished, its name comes late.
+//! A minion whose host is in trouble: its disk is full or read-only, a directory has vanished, its name comes late.
 
 use crate::support::namespace;
 use crate::support::shell::Shell;
@@ -35,7 +35,7 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     // A result that is too long for the reserve waits, with the reason, and is not lost.
     fill("head -c 4M /dev/zero > fill")?;
     let jid = shell.start("minion-1 cmd.run 'seq 1 100000'")?;
-    shell.until(&format!("saltern job why {jid} | grep 'delivered, its data folder .* cannot be written'"))?;
+    shell.until(&format!("saltern job why {jid} | grep 'delivered, its data directory .* cannot be written'"))?;
     shell.run(&format!("salt minion-1 cmd.run 'rm {data}/fill'"))?;
     shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
 

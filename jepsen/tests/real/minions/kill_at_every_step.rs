@@ -74,7 +74,7 @@ const ROUNDS: [bool; 3] = [true, false, true];
 async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_everywhere() -> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: DEATHS.len(), ..Wish::default() }).await?;
     for (round, reachable) in ROUNDS.into_iter().enumerate() {
-        let marks = world.folder.path().join(format!("round-{round}"));
+        let marks = world.dir.path().join(format!("round-{round}"));
         std::fs::create_dir(&marks)?;
         let jobs = submit_all(&world, &marks).await?;
         for (number, death) in DEATHS.iter().enumerate() {
@@ -97,7 +97,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
             }
         }
         if !reachable {
-            // Long enough for every minion to look at its data folder and to dial in vain.
+            // Long enough for every minion to look at its data directory and to dial in vain.
             tokio::time::sleep(Duration::from_millis(1_500)).await;
             world
                 .cluster
@@ -109,7 +109,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
         check(&world, &jobs, &marks, &format!("round {round}, masters reachable: {reachable}")).await?;
     }
     for minion in &world.cluster.fleet.minions {
-        let log = std::fs::read_to_string(minion.folder.join("log"))?;
+        let log = std::fs::read_to_string(minion.dir.join("log"))?;
         ensure!(!log.contains("another outcome of this job was committed"), "{} sent two outcomes:\n{log}", minion.id);
     }
     Ok(())
@@ -152,7 +152,7 @@ async fn die(world: &mut World, number: usize, way: Way, jid: JobId, marks: &Pat
             *process = None;
         }
         Way::Supervisor(point) => {
-            let log = minion.folder.join("log");
+            let log = minion.dir.join("log");
             let times = |text: String| seen(&text, point);
             let before = marks.join("..").join(format!("seen-{number}"));
             let known = std::fs::read_to_string(&before).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
@@ -171,7 +171,7 @@ async fn die(world: &mut World, number: usize, way: Way, jid: JobId, marks: &Pat
                 }
                 Way::BothByPid => {
                     minion.process = None;
-                    ensure!(kill_all_of(&minion.folder) > 0, "the supervisor and its job ran");
+                    ensure!(kill_all_of(&minion.dir) > 0, "the supervisor and its job ran");
                 }
                 Way::AgentByPid | Way::Agent(_) | Way::Supervisor(_) => {
                     minion.process.take().context("it runs")?.kill();

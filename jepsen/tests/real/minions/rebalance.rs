@@ -86,10 +86,10 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
 
 /// Four masters are laid out, and three of them run.
 async fn three_of_four() -> anyhow::Result<World> {
-    let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+    let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
     let plan = Plan {
         masters: 4,
-        folder: folder.path().to_path_buf(),
+        dir: dir.path().to_path_buf(),
         environment: faults::environment(),
         master_extra: CALM.into(),
         ..Plan::default()
@@ -97,7 +97,7 @@ async fn three_of_four() -> anyhow::Result<World> {
     let mut fleet = Fleet::lay_out(plan)?;
     let ca_fingerprint = fleet.init()?;
     fleet.start_master(0)?;
-    let mut world = World { cluster: Cluster { fleet, ca_fingerprint }, folder };
+    let mut world = World { cluster: Cluster { fleet, ca_fingerprint }, dir };
     world.cluster.wait_for_voters(1).await?;
     let token = world.cluster.join_token(2).await?;
     for number in [1, 2] {

@@ -88,7 +88,7 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         Fault::Killed => world.start_master(number)?,
         Fault::Frozen => {
             let told = world.cluster.fleet.minions.iter().filter(|minion| {
-                let log = std::fs::read_to_string(minion.folder.join("log")).unwrap_or_default();
+                let log = std::fs::read_to_string(minion.dir.join("log")).unwrap_or_default();
                 log.contains("other masters report this master as down")
             });
             let told = told.count();

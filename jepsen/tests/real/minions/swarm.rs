@@ -129,7 +129,7 @@ async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
         program: fleet.binaries().swarm.clone(),
         count: MINIONS,
         workers: None,
-        folder: world.folder.path().join("swarm"),
+        dir: world.dir.path().join("swarm"),
         masters: fleet.masters.iter().map(|master| format!("{}:{session}", master.address)).collect(),
         ca_fingerprint: world.cluster.ca_fingerprint.clone(),
         extra: "standby_delay_ms_max: 1000\n".into(),
@@ -220,7 +220,7 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
         program: fleet.binaries().swarm.clone(),
         count: FEW,
         workers: Some(2),
-        folder: world.folder.path().join("swarm"),
+        dir: world.dir.path().join("swarm"),
         masters: vec![format!("{}:{}", fleet.masters[0].address, fleet.ports().session)],
         ca_fingerprint: world.cluster.ca_fingerprint.clone(),
         extra: String::new(),
@@ -263,7 +263,7 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     let error = swarm.order("melt").await.expect_err("there is no such order").to_string();
     ensure!(error.contains("is no order"), "{error}");
     swarm.quit().await?;
-    // The same folder, the same keys: no minion has to be accepted again.
+    // The same directory, the same keys: no minion has to be accepted again.
     let mut swarm = Swarm::start(&wanted)?;
     let figures = swarm.wait("every minion to work again", SETTLE, |figures| figures.ready == FEW).await?;
     ensure!(figures.pending == 0);

@@ -109,7 +109,7 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
         let (_, answer) = stranger.join((master.address, port).into(), &forgery).await?;
         assert!(answer.starts_with("HTTP/1.1 4"), "{answer}");
     }
-    let log = std::fs::read_to_string(master.folder.join("log"))?;
+    let log = std::fs::read_to_string(master.dir.join("log"))?;
     let noted = world.cluster.client(0).get::<Value>("/v1/audit", "action=cluster.join").await?.value.to_string();
     for written in [log, noted] {
         assert!(written.contains(&name[..20]) && !written.contains(&name[..2000]), "{} bytes", written.len());

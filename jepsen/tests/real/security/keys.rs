@@ -94,7 +94,7 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
     wait_for_key(&mut world, away, "minion-2", Some(KeyState::Pending)).await?;
     world.cluster.fleet.minions[0].process = None;
     world.cluster.fleet.start_minion(0)?;
-    let log = world.cluster.fleet.minions[0].folder.join("log");
+    let log = world.cluster.fleet.minions[0].dir.join("log");
     let told = async {
         while !std::fs::read_to_string(&log).unwrap_or_default().to_lowercase().contains("rejected") {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -120,7 +120,7 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
     // The second minion claims the first one's name with a key of its own, while the first is away.
     world.cluster.fleet.minions[0].process = None;
     world.cluster.fleet.write_minion(1, &pin)?;
-    let config = world.cluster.fleet.minions[1].folder.join("minion.yaml");
+    let config = world.cluster.fleet.minions[1].dir.join("minion.yaml");
     let text = std::fs::read_to_string(&config)?.replace("id: minion-2", "id: minion-1");
     std::fs::write(&config, &text)?;
     world.cluster.fleet.start_minion(1)?;
@@ -140,7 +140,7 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
     std::fs::write(&config, wrong)?;
     world.cluster.fleet.minions[1].process = None;
     world.cluster.fleet.start_minion(1)?;
-    let log = world.cluster.fleet.minions[1].folder.join("log");
+    let log = world.cluster.fleet.minions[1].dir.join("log");
     let told = async {
         while !std::fs::read_to_string(&log).unwrap_or_default().contains("CA") {
             tokio::time::sleep(Duration::from_millis(50)).await;

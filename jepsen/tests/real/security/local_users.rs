@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 /// Any user but root; it needs no name.
 const USER: u32 = 64_321;
 
-/// One master, in folders that every user may pass through. `None` unless root runs the tests.
+/// One master, in directories that every user may pass through. `None` unless root runs the tests.
 async fn open_world() -> anyhow::Result<Option<World>> {
     if !rustix::process::geteuid().is_root() {
         println!("skipped: only root can be another user");
@@ -22,8 +22,8 @@ async fn open_world() -> anyhow::Result<Option<World>> {
     let world = World::up(1, 0).await?;
     let master = &world.cluster.fleet.masters[0];
     for path in [master.config(), master.socket()] {
-        for folder in path.ancestors().skip(1).take_while(|folder| folder.starts_with(world.folder.path())) {
-            std::fs::set_permissions(folder, Permissions::from_mode(0o755))?;
+        for dir in path.ancestors().skip(1).take_while(|dir| dir.starts_with(world.dir.path())) {
+            std::fs::set_permissions(dir, Permissions::from_mode(0o755))?;
         }
     }
     std::fs::set_permissions(master.config(), Permissions::from_mode(0o644))?;
@@ -32,44 +32,44 @@ async fn open_world() -> anyhow::Result<Option<World>> {
 
 /// Puts a program or library where every user reaches it: it may have been built in root's home.
 fn publish(world: &World, file: &Path) -> anyhow::Result<PathBuf> {
-    let public = world.folder.path().join(file.file_name().context("a file")?);
+    let public = world.dir.path().join(file.file_name().context("a file")?);
     if std::fs::hard_link(file.canonicalize()?, &public).is_err() {
         std::fs::copy(file, &public)?;
     }
     Ok(public)
 }
 
-/// Runs `saltern-master WORDS` as root on the data folder `data`.
+/// Runs `saltern-master WORDS` as root on the data directory `data`.
 fn as_root(world: &World, data: &Path, words: &[&str]) -> anyhow::Result<Output> {
     let fleet = &world.cluster.fleet;
     let mut command = Command::new(&fleet.binaries().master);
     command.args(words).arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data);
-    Ok(command.env("LD_LIBRARY_PATH", world.folder.path()).output()?)
+    Ok(command.env("LD_LIBRARY_PATH", world.dir.path()).output()?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn root_works_in_a_data_folder_with_the_rights_of_its_owner() -> anyhow::Result<()> {
+async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow::Result<()> {
     let Some(world) = open_world().await? else { return Ok(()) };
     let libraries = said(&Command::new("ldd").arg(&world.cluster.fleet.binaries().master).output()?);
     for library in libraries.split_whitespace().filter(|word| word.starts_with('/')).map(Path::new) {
-        if library.ancestors().skip(1).any(|folder| folder.metadata().is_ok_and(|held| held.mode() & 1 == 0)) {
+        if library.ancestors().skip(1).any(|dir| dir.metadata().is_ok_and(|held| held.mode() & 1 == 0)) {
             publish(&world, library)?;
         }
     }
-    let folder = |name: &str, owner: u32, mode: u32| {
-        let path = world.folder.path().join(name);
+    let dir = |name: &str, owner: u32, mode: u32| {
+        let path = world.dir.path().join(name);
         std::fs::create_dir(&path)?;
         std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
         chown(&path, Some(owner), Some(owner)).map(|()| path)
     };
     let (safe, victim, home) =
-        (folder("private", 0, 0o700)?, folder("victim", 0, 0o755)?, folder("home", USER, 0o700)?);
+        (dir("private", 0, 0o700)?, dir("victim", 0, 0o755)?, dir("home", USER, 0o700)?);
     let [archive, new_key] = ["archive", "root.key"].map(|name| safe.join(name).display().to_string());
     save(&world, &[0], Path::new(&archive))?;
     let held = world.cluster.fleet.root_key();
     let init = ["init", "--root-key", &new_key, &held[2], &held[3]];
 
-    // The data folder itself is a link.
+    // The data directory itself is a link.
     symlink(&victim, home.join("link"))?;
     lchown(home.join("link"), Some(USER), Some(USER))?;
     let refused = said(&as_root(&world, &home.join("link"), &init)?);
@@ -89,7 +89,7 @@ async fn root_works_in_a_data_folder_with_the_rights_of_its_owner() -> anyhow::R
     ensure!(foreign.status.success() && foreign.stdout.is_empty(), "{}", said(&foreign));
     ensure!(std::fs::metadata(&new_key)?.uid() == 0, "the root key is not the master's");
 
-    // The storage engine follows a link to a folder.
+    // The storage engine follows a link to a directory.
     symlink(&victim, home.join("bootstrapped/log"))?;
     let refused = as_root(&world, &home.join("bootstrapped"), &["recover", "plan"])?;
     ensure!(said(&refused).contains("Permission denied"), "{}", said(&refused));
@@ -127,7 +127,7 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_join_token_on_the_command_line_is_refused() -> anyhow::Result<()> {
     let world = World::up(1, 0).await?;
-    let (token, data) = (world.cluster.join_token(1).await?, world.folder.path().join("joiner"));
+    let (token, data) = (world.cluster.join_token(1).await?, world.dir.path().join("joiner"));
     let refused = master_command(&world, 0, &["join", &token, "--data-dir", &data.display().to_string()])?;
     let told = said(&refused);
     ensure!(refused.status.code() == Some(64) && told.contains("sees a token on the command line"), "{told}");

@@ -288,7 +288,7 @@ fn metrics(world: &World, master: usize) -> anyhow::Result<String> {
 
 /// Where the notices of one master stand.
 fn notices(world: &World, master: usize) -> std::path::PathBuf {
-    world.folder.path().join(format!("notices-{}", master + 1))
+    world.dir.path().join(format!("notices-{}", master + 1))
 }
 
 /// Whether this master has named `who` in an event and counted it in a metric, both with one of `labels`.
@@ -350,7 +350,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     let stuck = world.cluster.fleet.minions[0].process.as_ref().context("it runs")?;
     stuck.freeze();
     // It lies in the buffers of the one that stands still, and is over long before that goes on.
-    let late = world.folder.path().join("late");
+    let late = world.dir.path().join("late");
     let touch = Value::String(format!("touch {}", late.display()));
     let stuck = world.cluster.fleet.minions[0].id.clone();
     let mut offered = jobs::job(TargetKind::Glob, &stuck, "cmd.run", &[touch]);

@@ -135,7 +135,7 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
 
     // A job waits for a minion that is away; its token is revoked before that comes back.
     world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
-    let mark = world.folder.path().join("ran");
+    let mark = world.dir.path().join("ran");
     let order = format!("touch {}", mark.display());
     let queued = saltern(&world, 0, &bearer, &["run", "minion-1", "cmd.run", &order, "--queue", "1h", "--async"])?;
     ensure!(queued.status.success(), "{}", said(&queued));
@@ -198,8 +198,8 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_that_was_away() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (file, socket) = (folder.path().join("audit.log").display().to_string(), folder.path().join("syslog"));
+    let dir = tempfile::tempdir()?;
+    let (file, socket) = (dir.path().join("audit.log").display().to_string(), dir.path().join("syslog"));
     let master_extra = format!("audit_file: {file}\naudit_syslog: {}\n", socket.display());
     let mut world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
     let shell = Shell::of(&world)?;

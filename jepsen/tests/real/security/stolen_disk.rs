@@ -19,10 +19,10 @@ const VISITS: u64 = 3;
 /// The master whose disk is copied.
 const STOLEN: usize = 2;
 
-/// Copies the data folder of a master that is switched off for it.
+/// Copies the data directory of a master that is switched off for it.
 async fn steal(world: &mut World) -> anyhow::Result<PathBuf> {
     world.kill_master(STOLEN)?;
-    let (data, loot) = (world.cluster.fleet.masters[STOLEN].data(), world.folder.path().join("loot"));
+    let (data, loot) = (world.cluster.fleet.masters[STOLEN].data(), world.dir.path().join("loot"));
     let copied = Command::new("cp").arg("-r").arg(&data).arg(&loot).output()?;
     ensure!(copied.status.success(), "{}", said(&copied));
     world.start_master(STOLEN)?;
@@ -47,7 +47,7 @@ async fn gets_nothing(world: &mut World, loot: &Path, back: &[usize], visitors: 
     for number in back {
         world.kill_master(*number)?;
     }
-    let mark = world.folder.path().join("owned");
+    let mark = world.dir.path().join("owned");
     let fleet = &mut world.cluster.fleet;
     let address = Address::new(fleet.masters[STOLEN].address.to_string(), fleet.ports().session);
     let thief = Thief::come_up(loot, address, format!("touch {}", mark.display())).await?;
@@ -86,13 +86,13 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
 
     // The shipped commands want the root key, and that of another cluster does not do.
     let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
-    let (folder, own) = (loot.display().to_string(), world.folder.path().join("own.key").display().to_string());
+    let (dir, own) = (loot.display().to_string(), world.dir.path().join("own.key").display().to_string());
     let (cluster, secret) = (status.cluster.to_string(), world.cluster.fleet.root_key()[3].clone());
-    let elsewhere = world.folder.path().join("elsewhere").display().to_string();
+    let elsewhere = world.dir.path().join("elsewhere").display().to_string();
     let init = ["init", "--data-dir", &elsewhere, "--root-key", &own, "--passphrase-file", &secret];
     let bootstrapped = master_command(&world, STOLEN, &init)?;
     ensure!(bootstrapped.status.success(), "{}", said(&bootstrapped));
-    let apply = ["recover", "apply", "--confirm", &cluster, "--data-dir", &folder, "--root-key", &own];
+    let apply = ["recover", "apply", "--confirm", &cluster, "--data-dir", &dir, "--root-key", &own];
     let refused = master_command(&world, STOLEN, &[&apply[..], &["--passphrase-file", &secret]].concat())?;
     ensure!(refused.status.code() == Some(77) && said(&refused).contains("nothing changed"), "{}", said(&refused));
 
@@ -116,7 +116,7 @@ async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<(
     world.cluster.wait_for_serving(0, SETTLE).await?;
     world.cluster.wait_for_connected(0, 1).await?;
     heard(&world).await?;
-    let secret = |folder: &Path| std::fs::read(folder.join("state.secret"));
+    let secret = |dir: &Path| std::fs::read(dir.join("state.secret"));
     ensure!(secret(&loot)? != secret(&world.cluster.fleet.masters[0].data())?, "the thief has the state secret");
     // It is the one in force: join tokens are derived from that.
     world.cluster.join_token(1).await?;
@@ -128,7 +128,7 @@ async fn a_copied_disk_from_before_a_restore_gets_nothing() -> anyhow::Result<()
     let mut world = World::up(3, 2).await?;
     let loot = steal(&mut world).await?;
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let archive = world.folder.path().join("backup.archive");
+    let archive = world.dir.path().join("backup.archive");
     save(&world, &[0], &archive)?;
     for number in 0..3 {
         world.kill_master(number)?;

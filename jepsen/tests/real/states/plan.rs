@@ -1,6 +1,6 @@
 //! Plans on hosts that have moved or were away, drift, deployments, and new machines that bring themselves up.
 //!
-//! Each minion's folder stands for its `/`; what was done is read there. With `SALTERN_SCREENSHOTS=FOLDER` the pages are photographed.
+//! Each minion's directory stands for its `/`; what was done is read there. With `SALTERN_SCREENSHOTS=DIR` the pages are photographed.
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
@@ -61,11 +61,11 @@ async fn a_plan_does_what_it_said_and_absent_minions_catch_up() -> anyhow::Resul
 impl Fixture {
     fn new_machines_bring_themselves_up(&mut self) -> anyhow::Result<()> {
         let colour = "{{ grains.get('colour', 'red') }}\n";
-        std::fs::create_dir(self.world.folder.path().join("salt"))?;
+        std::fs::create_dir(self.world.dir.path().join("salt"))?;
         for (name, text) in
             [("top.sls", "base: {'*': [shop]}"), ("shop.sls", SHOP), ("surprise.sls", SURPRISE), ("colour", colour)]
         {
-            std::fs::write(self.world.folder.path().join("salt").join(name), text)?;
+            std::fs::write(self.world.dir.path().join("salt").join(name), text)?;
         }
         self.push("one")?;
         let token = self.run("saltern enrolment token 'minion-*' --uses 4")?;
@@ -76,7 +76,7 @@ impl Fixture {
             let minion = &mut cluster.fleet.minions[number];
             let secret = if number < 4 { ("ENROLMENT_TOKEN", token.as_str()) } else { ("AUTOSIGN_GRAINS", "os,id") };
             for (name, value) in
-                [secret, ("STATE_ROOT", &minion.folder.to_string_lossy()), ("STARTUP_STATES", "highstate")]
+                [secret, ("STATE_ROOT", &minion.dir.to_string_lossy()), ("STARTUP_STATES", "highstate")]
             {
                 minion.environment.insert(format!("SALTERN_MINION_{name}"), value.into());
             }
@@ -129,9 +129,9 @@ impl Fixture {
             for (is_dark, width) in [(false, 1280), (true, 390)] {
                 browser.look(is_dark, width)?;
                 browser.wait("a page that fits", &format!("document.documentElement.scrollWidth <= {width}"))?;
-                if let Some(folder) = std::env::var_os("SALTERN_SCREENSHOTS") {
-                    std::fs::create_dir_all(&folder)?;
-                    browser.photograph(&Path::new(&folder).join(format!("{name}-{width}.png")))?;
+                if let Some(dir) = std::env::var_os("SALTERN_SCREENSHOTS") {
+                    std::fs::create_dir_all(&dir)?;
+                    browser.photograph(&Path::new(&dir).join(format!("{name}-{width}.png")))?;
                 }
             }
         }

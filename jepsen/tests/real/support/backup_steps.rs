@@ -159,14 +159,14 @@ pub fn restore(world: &World, master: usize, archive: &Path) -> anyhow::Result<S
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The former masters (`former` beside each data folder) come back in place of the running ones, a whole quorum of them: no
+/// The former masters (`former` beside each data directory) come back in place of the running ones, a whole quorum of them: no
 /// minion obeys them. Then they go again, and the minions work for the ones that ran before.
 pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Result<()> {
     swap(world, "former", "now")?;
     world.cluster.wait_for_voters(3).await?;
     let refused = "this minion to cluster";
     for number in 0..minions {
-        let log = world.cluster.fleet.minions[number].folder.join("log");
+        let log = world.cluster.fleet.minions[number].dir.join("log");
         let from = std::fs::read_to_string(&log)?.len();
         let told = async {
             loop {
@@ -190,7 +190,7 @@ pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Res
     Ok(())
 }
 
-/// Ends every master, puts the data folders called `name` in the place of those there are, and starts them.
+/// Ends every master, puts the data directories called `name` in the place of those there are, and starts them.
 fn swap(world: &mut World, name: &str, aside: &str) -> anyhow::Result<()> {
     for number in 0..world.cluster.fleet.masters.len() {
         world.kill_master(number)?;

@@ -1,4 +1,4 @@
-//! An operator's shell: lines as they are typed, with `saltern` and Salt's programs on the path and `$LAB` a folder to work in.
+//! An operator's shell: lines as they are typed, with `saltern` and Salt's programs on the path and `$LAB` a directory to work in.
 
 use anyhow::ensure;
 use saltern_jepsen::real::{World, said};
@@ -17,7 +17,7 @@ pub struct Shell {
 
 impl Shell {
     pub fn of(world: &World) -> anyhow::Result<Self> {
-        let (lab, fleet) = (world.folder.path().to_owned(), &world.cluster.fleet);
+        let (lab, fleet) = (world.dir.path().to_owned(), &world.cluster.fleet);
         std::fs::create_dir(lab.join("bin"))?;
         for name in ["saltern", "salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
             std::os::unix::fs::symlink(&fleet.binaries().cli, lab.join("bin").join(name))?;

@@ -30,7 +30,7 @@ impl Host {
         self.field("group", &gid.to_string(), 0).unwrap_or_else(|| gid.to_string())
     }
 
-    /// The home folder of a user, by name or number.
+    /// The home directory of a user, by name or number.
     pub fn home(&self, user: &str) -> Option<String> {
         self.field("passwd", user, 5)
     }

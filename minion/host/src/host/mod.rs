@@ -1,9 +1,9 @@
 //! The two handles through which functions reach their host: [`Host`] looks, [`HostMut`] changes.
 //!
-//! Both block, and belong to one thread and one run. Paths are given as the host sees them; with a root folder other than `/` they
-//! lead below that folder, also through links and `..`. Every method resolves them by the rule of [`crate::paths`].
+//! Both block, and belong to one thread and one run. Paths are given as the host sees them; with a root directory other than `/` they
+//! lead below that directory, also through links and `..`. Every method resolves them by the rule of [`crate::paths`].
 //!
-//! **Caveats.** Programs are not confined to the root folder. That a program given to [`Host::query`] changes nothing is its
+//! **Caveats.** Programs are not confined to the root directory. That a program given to [`Host::query`] changes nothing is its
 //! caller's promise.
 
 mod accounts;
@@ -17,7 +17,7 @@ pub use fetch::Fetched;
 pub use fetch::{Source, without_password};
 pub use read::cannot;
 pub use tree::{NoTree, Template, Tree, TreeEntry};
-pub use write::{CACHE_FOLDER, Permissions};
+pub use write::{CACHE_DIR, Permissions};
 
 use crate::process::{self, Program, Ran};
 use crate::{Context, FunctionError};
@@ -67,7 +67,7 @@ impl Slots {
 }
 
 impl Host {
-    /// The folder that stands for `/`.
+    /// The directory that stands for `/`.
     pub fn root(&self) -> &Path {
         &self.root
     }
@@ -121,7 +121,7 @@ impl Host {
         Program { runas: program.runas.or(runas), umask: program.umask.or(umask), ..program }
     }
 
-    /// The bits that new files and folders lack.
+    /// The bits that new files and directories lack.
     pub fn umask(&self) -> u32 {
         self.login.borrow().1.as_ref().and_then(|mask| u32::from_str_radix(mask, 8).ok()).unwrap_or(0o022)
     }

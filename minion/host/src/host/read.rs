@@ -81,8 +81,8 @@ impl Host {
         Ok(found.filter(|found| found.is_dir() || !names_directory(path.as_ref())))
     }
 
-    /// Whether `path` leads to a folder, as [`Host::file_type`] tells it.
-    pub fn is_folder(&self, path: impl AsRef<Path>) -> bool {
+    /// Whether `path` leads to a directory, as [`Host::file_type`] tells it.
+    pub fn is_dir(&self, path: impl AsRef<Path>) -> bool {
         matches!(self.file_type(path), Ok(Some(found)) if found.is_dir())
     }
 
@@ -91,7 +91,7 @@ impl Host {
         matches!(self.file_type(path), Ok(Some(found)) if found.is_file())
     }
 
-    /// Fails if a link before the last name of `path` is refused, which `is_file`, `is_folder` and `link` answer with "no".
+    /// Fails if a link before the last name of `path` is refused, which `is_file`, `is_dir` and `link` answer with "no".
     pub fn check_parents(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         match self.resolver().handle(path.as_ref(), LastLink::Keep) {
             Err(error) if UnsafePathError::caused(&error) => Err(cannot("look at", path)(error)),
@@ -126,23 +126,23 @@ impl Host {
         Ok(self.read(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// The paths of what is in a folder, sorted; none if it is not there.
-    pub fn children(&self, folder: impl AsRef<Path>) -> Result<Vec<PathBuf>, FunctionError> {
-        let folder = folder.as_ref();
-        let names = self.resolver().locate(folder, LastLink::Follow).and_then(|place| place.list());
-        let names = present(names).map_err(cannot("list", folder))?.unwrap_or_default();
-        let mut children: Vec<PathBuf> = names.iter().map(|name| folder.join(name)).collect();
+    /// The paths of what is in a directory, sorted; none if it is not there.
+    pub fn children(&self, dir: impl AsRef<Path>) -> Result<Vec<PathBuf>, FunctionError> {
+        let dir = dir.as_ref();
+        let names = self.resolver().locate(dir, LastLink::Follow).and_then(|place| place.list());
+        let names = present(names).map_err(cannot("list", dir))?.unwrap_or_default();
+        let mut children: Vec<PathBuf> = names.iter().map(|name| dir.join(name)).collect();
         children.sort();
         Ok(children)
     }
 
-    /// Everything down to `depth` levels below a folder, each folder before its content. Links in it are not followed.
-    pub fn walk(&self, folder: impl AsRef<Path>, depth: usize) -> Result<Vec<(PathBuf, Metadata)>, FunctionError> {
+    /// Everything down to `depth` levels below a directory, each directory before its content. Links in it are not followed.
+    pub fn walk(&self, dir: impl AsRef<Path>, depth: usize) -> Result<Vec<(PathBuf, Metadata)>, FunctionError> {
         let mut found = Vec::new();
-        let mut open = vec![(folder.as_ref().to_owned(), depth)];
-        while let Some((folder, depth)) = open.pop() {
+        let mut open = vec![(dir.as_ref().to_owned(), depth)];
+        while let Some((dir, depth)) = open.pop() {
             let Some(below) = depth.checked_sub(1) else { continue };
-            for path in self.children(folder)? {
+            for path in self.children(dir)? {
                 let Some(metadata) = self.symlink_metadata(&path)? else { continue };
                 open.extend(metadata.is_dir().then(|| (path.clone(), below)));
                 found.push((path, metadata));
@@ -162,7 +162,7 @@ impl Host {
             }
             let glob = Glob::new(part);
             let fits = |name: &str| glob.matches(name) && (part.starts_with('.') || !name.starts_with('.'));
-            paths = paths.iter().map(|folder| self.children(folder)).collect::<Result<Vec<_>, _>>()?.concat();
+            paths = paths.iter().map(|dir| self.children(dir)).collect::<Result<Vec<_>, _>>()?.concat();
             paths.retain(|path| fits(&path.file_name().unwrap_or_default().to_string_lossy()));
         }
 
@@ -180,7 +180,7 @@ impl Host {
     /// The path of the program that this name would run.
     pub fn which(&self, name: &str) -> Option<String> {
         let runs = |path: &PathBuf| path.metadata().is_ok_and(|found| found.is_file() && found.mode() & 0o111 != 0);
-        PATH.split(':').map(|folder| Path::new(folder).join(name)).find(runs).map(|path| path.display().to_string())
+        PATH.split(':').map(|dir| Path::new(dir).join(name)).find(runs).map(|path| path.display().to_string())
     }
 
     fn inspect(&self, path: &Path, last: LastLink) -> io::Result<Option<Metadata>> {

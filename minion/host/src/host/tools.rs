@@ -1,6 +1,6 @@
 //! The host's administration programs, and the configuration files that are edited beside them.
 //!
-//! **Invariant.** Below a root folder these programs are taken from that folder's `usr/bin`: a test or a swarm cannot reach the
+//! **Invariant.** Below a root directory these programs are taken from that directory's `usr/bin`: a test or a swarm cannot reach the
 //! packages, services and users of the machine that it runs on.
 
 use super::{Host, HostMut, cannot};
@@ -22,7 +22,7 @@ impl Host {
 
     /// Whether systemd runs the host, as sd_booted(3) decides it.
     pub fn has_systemd(&self) -> bool {
-        self.is_folder("/run/systemd/system")
+        self.is_dir("/run/systemd/system")
     }
 
     /// What a program prints that changes nothing and has to succeed.

@@ -14,8 +14,8 @@ pub trait Tree {
         Ok(None)
     }
 
-    /// Everything below a folder, at any depth and through links, by its path from there; `None` if there is no such folder.
-    fn list(&self, saltenv: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError>;
+    /// Everything below a directory, at any depth and through links, by its path from there; `None` if there is no such directory.
+    fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError>;
 
     /// The text of a Jinja template, as `file.managed` writes it.
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError>;
@@ -25,13 +25,13 @@ pub trait Tree {
     fn call(&self, call: &Invocation) -> Option<Outcomes>;
 }
 
-/// A file or folder of the tree.
+/// A file or directory of the tree.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TreeEntry {
-    /// Its path from the folder that was listed.
+    /// Its path from the directory that was listed.
     pub path: String,
-    /// Whether it is a folder, or a link to one.
-    pub is_folder: bool,
+    /// Whether it is a directory, or a link to one.
+    pub is_dir: bool,
     /// Its target, if it is a symbolic link.
     pub link: Option<String>,
 }
@@ -64,8 +64,8 @@ impl Tree for NoTree {
         Err(Self::lacks(&format!("salt://{path}")))
     }
 
-    fn list(&self, _: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
-        Err(Self::lacks(&format!("salt://{folder}")))
+    fn list(&self, _: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
+        Err(Self::lacks(&format!("salt://{dir}")))
     }
 
     fn render(&self, _: &Template<'_>) -> Result<String, FunctionError> {

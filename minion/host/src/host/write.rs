@@ -18,7 +18,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 /// Where states keep backups of files, and what they know of archives.
-pub const CACHE_FOLDER: &str = "/var/cache/saltern-minion";
+pub const CACHE_DIR: &str = "/var/cache/saltern-minion";
 
 /// Bytes of an extended attribute, and of the list of their names, in Linux.
 const XATTR_BYTES_MAX: usize = 64 * 1024;
@@ -90,32 +90,32 @@ impl HostMut {
         self.replace(&self.follow(path)?, &mut content.as_ref(), Permissions { mode, ..Permissions::default() })
     }
 
-    /// Removes a file, a link, or a folder with all that is in it, if it is there.
+    /// Removes a file, a link, or a directory with all that is in it, if it is there.
     pub fn remove(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
-        // With a slash at its end, a link to a folder would count as the folder.
+        // With a slash at its end, a link to a directory would count as the directory.
         let path: PathBuf = path.as_ref().components().collect();
         match self.symlink_metadata(&path)? {
             None => Ok(()),
             Some(found) if found.is_dir() && self.resolve(&path) == Path::new("/") => {
-                Err(cannot("remove", path)("it is the root folder"))
+                Err(cannot("remove", path)("it is the root directory"))
             }
             Some(_) => self.at("remove", &path, Place::remove_all),
         }
     }
 
-    /// Makes a folder and those above it.
-    pub fn create_folders(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
-        self.create_folders_with(path.as_ref(), Permissions::default())
+    /// Makes a directory and those above it.
+    pub fn create_dirs(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
+        self.create_dirs_with(path.as_ref(), Permissions::default())
     }
 
-    /// The same, with `permissions` for each folder that is made.
-    pub fn create_folders_with(&self, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
-        // `is_folder` would take a refused link for the directory.
+    /// The same, with `permissions` for each directory that is made.
+    pub fn create_dirs_with(&self, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
+        // `is_dir` would take a refused link for the directory.
         self.follow(path)?;
 
-        let missing: Vec<&Path> = path.ancestors().take_while(|folder| !self.is_folder(folder)).collect();
-        for folder in missing.into_iter().rev().filter(|folder| !self.is_folder(folder)) {
-            self.at("make the folder", folder, |place| {
+        let missing: Vec<&Path> = path.ancestors().take_while(|dir| !self.is_dir(dir)).collect();
+        for dir in missing.into_iter().rev().filter(|dir| !self.is_dir(dir)) {
+            self.at("make the directory", dir, |place| {
                 place.create_directory()?;
                 let made = place.open(OFlags::PATH | OFlags::DIRECTORY)?;
                 let inherited = made.metadata()?.mode() & Mode::SGID.bits();
@@ -174,38 +174,38 @@ impl HostMut {
         self.at("set owner and mode of", path, |place| permissions.apply(&place.handle()?))
     }
 
-    /// The same for a path that a walk through `folder` found.
-    pub fn set_permissions_below(&self, folder: &Path, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
-        self.below("set owner and mode of", folder, path, |place| permissions.apply(&place.handle()?))
+    /// The same for a path that a walk through `dir` found.
+    pub fn set_permissions_below(&self, dir: &Path, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
+        self.below("set owner and mode of", dir, path, |place| permissions.apply(&place.handle()?))
     }
 
-    /// Removes what a walk through `folder` found.
-    pub fn remove_below(&self, folder: &Path, path: &Path) -> Result<(), FunctionError> {
-        self.below("remove", folder, path, Place::remove_all)
+    /// Removes what a walk through `dir` found.
+    pub fn remove_below(&self, dir: &Path, path: &Path) -> Result<(), FunctionError> {
+        self.below("remove", dir, path, Place::remove_all)
     }
 
-    /// Makes a folder within [`CACHE_FOLDER`] that only the minion can enter.
-    pub fn create_cache_folder(&self, folder: &Path) -> Result<(), FunctionError> {
-        self.create_folders(CACHE_FOLDER)?;
-        self.create_folders_with(folder, Permissions::mode(0o700))
+    /// Makes a directory within [`CACHE_DIR`] that only the minion can enter.
+    pub fn create_cache_dir(&self, dir: &Path) -> Result<(), FunctionError> {
+        self.create_dirs(CACHE_DIR)?;
+        self.create_dirs_with(dir, Permissions::mode(0o700))
     }
 
-    /// Does `work` on `path`, reached from `folder` without following a link. The folder's owner may have put one on the way since
+    /// Does `work` on `path`, reached from `dir` without following a link. The directory's owner may have put one on the way since
     /// the walk, to steer root to `/etc`. What is no longer there is passed over.
     fn below<'a>(
         &'a self,
         verb: &str,
-        folder: &Path,
+        dir: &Path,
         path: &Path,
         work: impl FnOnce(&Place<'a>) -> io::Result<()>,
     ) -> Result<(), FunctionError> {
         let reach = || {
-            let way = path.strip_prefix(folder).map_err(io::Error::other)?;
-            let last = if path == folder { LastLink::Keep } else { LastLink::Follow };
-            let mut place = self.resolver().locate(folder, last)?;
+            let way = path.strip_prefix(dir).map_err(io::Error::other)?;
+            let last = if path == dir { LastLink::Keep } else { LastLink::Follow };
+            let mut place = self.resolver().locate(dir, last)?;
             for component in way.components() {
                 let Component::Normal(name) = component else {
-                    return Err(io::Error::other(format!("it may lie outside of {}", folder.display())));
+                    return Err(io::Error::other(format!("it may lie outside of {}", dir.display())));
                 };
                 place = place.child(name)?;
             }
@@ -250,7 +250,7 @@ fn overwrite(place: &Place<'_>, content: &mut dyn Read, permissions: Permissions
 
 /// Hands ACLs, the SELinux label and users' attributes on, where the file system has them. Capabilities end with the content.
 fn copy_attributes(old: &Place<'_>, new: &File) {
-    // What the folder's default ACL gave it, the old file may not have had.
+    // What the directory's default ACL gave it, the old file may not have had.
     let _ = rustix::fs::fremovexattr(new, "system.posix_acl_access");
     let Ok(old) = old.open(OFlags::RDONLY) else { return };
     let (mut names, mut value) = (vec![0u8; XATTR_BYTES_MAX], vec![0u8; XATTR_BYTES_MAX]);

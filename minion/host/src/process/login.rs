@@ -1,11 +1,11 @@
-//! What a command finds when it starts: user, folder, mask and environment of a login, and nothing of the agent's own.
+//! What a command finds when it starts: user, directory, mask and environment of a login, and nothing of the agent's own.
 //!
 //! ```text
-//!   [runuser -u USER -g GROUP --] sh -c 'cd …; umask …; export …; exec "$@"' sh FOLDER PROGRAM…
+//!   [runuser -u USER -g GROUP --] sh -c 'cd …; umask …; export …; exec "$@"' sh DIR PROGRAM…
 //! ```
 //!
-//! `runuser` of util-linux changes the user, with the groups and the PAM limits of a login. Folder and variables take effect behind it:
-//! the user enters the folder with its own rights, and no `PATH` or `LD_PRELOAD` steers a program that is still root. No value of a
+//! `runuser` of util-linux changes the user, with the groups and the PAM limits of a login. Directory and variables take effect behind it:
+//! the user enters the directory with its own rights, and no `PATH` or `LD_PRELOAD` steers a program that is still root. No value of a
 //! variable stands on a command line.
 
 use super::Program;
@@ -16,7 +16,7 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
-/// Debian's `ENV_SUPATH`; Salt makes sure of the same folders for every user.
+/// Debian's `ENV_SUPATH`; Salt makes sure of the same directories for every user.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// What Salt sets to `C`, so that output can be parsed.
@@ -32,7 +32,7 @@ pub(super) struct Login {
     switch: Vec<String>,
     /// The user that it changes to.
     pub(super) uid: Option<u32>,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     pub(super) umask: u32,
     /// The host's, the user's, the locale and those of `env=`; the later one wins.
     variables: Vec<(String, String)>,
@@ -74,7 +74,7 @@ impl Login {
             switch.push("--".into());
         }
         let home = if Path::new(&user.home).is_dir() { &user.home } else { "/" };
-        let folder = Path::new(home).join(program.cwd.as_deref().unwrap_or_default());
+        let dir = Path::new(home).join(program.cwd.as_deref().unwrap_or_default());
         let mask = program.umask.as_deref().unwrap_or("022");
         let umask = u32::from_str_radix(mask, 8).ok().filter(|bits| *bits <= 0o777);
         let umask = umask.ok_or_else(|| ArgumentError(format!("umask has to be octal, such as 027, not {mask:?}")))?;
@@ -85,7 +85,7 @@ impl Login {
         let uid = user.uid.parse().ok().filter(|_| !switch.is_empty());
         let mut variables = if program.clean_env { Vec::new() } else { user.environment() };
         variables.extend(LOCALE.split(' ').map(|name| (name.into(), "C".into())).chain(asked));
-        Ok(Self { switch, uid, folder, umask, variables })
+        Ok(Self { switch, uid, dir, umask, variables })
     }
 
     /// Runs the checked command line in these surroundings.
@@ -97,9 +97,9 @@ impl Login {
         let script = format!("{enter}shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"", self.umask);
         let words = [&self.switch[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()]].concat();
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).arg(&self.folder).args(&checked.words).current_dir("/").env_clear().env("PATH", PATH);
+        command.args(&words[1..]).arg(&self.dir).args(&checked.words).current_dir("/").env_clear().env("PATH", PATH);
         if let Some(directory) = &checked.directory {
-            command.current_dir(format!("/proc/self/fd/{}", directory.as_raw_fd())).env("PWD", &self.folder);
+            command.current_dir(format!("/proc/self/fd/{}", directory.as_raw_fd())).env("PWD", &self.dir);
         }
         command.envs((0..).map(carrier).zip(self.variables.iter().map(|(name, value)| format!("{name}={value}"))));
         command

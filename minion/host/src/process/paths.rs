@@ -69,14 +69,14 @@ impl CheckedPaths {
 
         if program.cwd.is_some() {
             let directory = match other_user {
-                Some(uid) => check_for(uid, &login.folder, Access::Open).map(|()| None),
-                None => pin_directory(&login.folder),
+                Some(uid) => check_for(uid, &login.dir, Access::Open).map(|()| None),
+                None => pin_directory(&login.dir),
             };
-            checked.directory = directory.map_err(|error| refused(&login.folder, error))?;
+            checked.directory = directory.map_err(|error| refused(&login.dir, error))?;
         }
 
         for used in &program.paths {
-            let path = login.folder.join(&used.path);
+            let path = login.dir.join(&used.path);
             let result = match other_user {
                 Some(uid) => check_for(uid, &path, used.access),
                 None => checked.check_and_pin(&path, used, login.umask),
@@ -85,7 +85,7 @@ impl CheckedPaths {
         }
 
         if other_user.is_none() && is_outside_search_path(program.name()) {
-            check_executable(&login.folder.join(program.name()))
+            check_executable(&login.dir.join(program.name()))
                 .map_err(|error| FunctionError::Failed(format!("Cannot run {}: {error}", program.name())))?;
         }
         Ok(checked)

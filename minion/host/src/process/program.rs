@@ -13,7 +13,7 @@ const PARSED_BYTES_MAX: usize = 256 << 20;
 /// Characters of a failed program's output that go into the message. The end says most.
 const QUOTED_CHARS_MAX: usize = 4000;
 
-/// A program with its arguments. No shell reads them. It runs in the home folder and the environment of a login, with the locale C.
+/// A program with its arguments. No shell reads them. It runs in the home directory and the environment of a login, with the locale C.
 #[derive(Debug, Clone, Default)]
 pub struct Program {
     /// Its name or path, then its arguments.
@@ -22,7 +22,7 @@ pub struct Program {
     pub runas: Option<String>,
     /// The group, if not the user's own.
     pub group: Option<String>,
-    /// The working folder, from the user's home.
+    /// The working directory, from the user's home.
     pub cwd: Option<String>,
     /// In octal; 022 by default.
     pub umask: Option<String>,
@@ -90,7 +90,7 @@ impl Program {
         Self { runas, ..self }
     }
 
-    /// Runs it in another folder.
+    /// Runs it in another directory.
     pub fn cwd(self, cwd: Option<String>) -> Self {
         Self { cwd, ..self }
     }

@@ -162,7 +162,7 @@ impl Origin {
             self.args.text("keyring")?.map(|file| ["--no-default-keyring".into(), format!("--keyring={file}")]);
         let gpg = Program::new("gpg")
             .args(["--batch", "--no-autostart", "--no-auto-key-retrieve", "--trust-model=always", "--status-fd=1"])
-            .args(self.args.text("gnupghome")?.map(|folder| format!("--homedir={folder}")))
+            .args(self.args.text("gnupghome")?.map(|dir| format!("--homedir={dir}")))
             .args(keyring.into_iter().flatten())
             .uses(self.args.text("gnupghome")?.into_iter().chain(self.args.text("keyring")?), Access::ByName)
             .args(["--verify", "--"]);

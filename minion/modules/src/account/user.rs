@@ -14,7 +14,7 @@ use std::path::Path;
 pub(crate) const STATES: &[State] = &[
     State {
         name: "user.absent",
-        doc: "A user does not exist. purge removes the home folder too, force also a user that is logged in.",
+        doc: "A user does not exist. purge removes the home directory too, force also a user that is logged in.",
         parameters: parameters!("name, purge=False, force=False, local=False"),
         look: absent,
         watch: None,
@@ -36,7 +36,7 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
-/// Salt's name for the change that a missing home folder is.
+/// Salt's name for the change that a missing home directory is.
 const NO_HOME: &str = "homeDoesNotExist";
 
 fn present(host: &Host, args: &Args) -> Looked {
@@ -198,7 +198,7 @@ fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), FunctionErro
         return Ok(());
     }
     Err(FunctionError::Failed(format!(
-        "Changing {id} ({old} -> {new}) not permitted: set allow_{id}_change to True. Files outside the home folder keep \
+        "Changing {id} ({old} -> {new}) not permitted: set allow_{id}_change to True. Files outside the home directory keep \
          their owner"
     )))
 }
@@ -208,8 +208,8 @@ fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(),
     let user = User::existing(host, name)?;
     if update.changes.contains_key(NO_HOME) {
         let home = Path::new(&user.home);
-        home.parent().map(|above| host.create_folders(above)).transpose()?;
-        host.create_folders_with(home, Permissions { uid: Some(user.uid), gid: Some(user.gid), mode: Some(0o755) })?;
+        home.parent().map(|above| host.create_dirs(above)).transpose()?;
+        host.create_dirs_with(home, Permissions { uid: Some(user.uid), gid: Some(user.gid), mode: Some(0o755) })?;
     }
     match compare(host, &user, args)?.changes {
         left if left.is_empty() => Ok(()),

@@ -7,7 +7,7 @@
 
 use super::format::{Format, Kind, Member, top_level};
 use crate::file::{Ownership, absolute};
-use crate::host::{CACHE_FOLDER, Permissions, cannot, without_password};
+use crate::host::{CACHE_DIR, Permissions, cannot, without_password};
 use crate::source::Origin;
 use crate::{Args, ArgumentError, Change, FunctionError, Fetched, Found, Host, HostMut, Looked, StateResult};
 use serde_json::json;
@@ -17,17 +17,17 @@ use std::path::{Path, PathBuf};
 /// The version in the record while an archive is being unpacked.
 const UNFINISHED: &str = "unfinished";
 
-/// What was last unpacked from one source into one folder: a line with its version, and its list.
+/// What was last unpacked from one source into one directory: a line with its version, and its list.
 struct Record {
     path: PathBuf,
     version: Option<String>,
     list: String,
 }
 
-/// An archive and the folder that it belongs in.
+/// An archive and the directory that it belongs in.
 struct Extraction {
     args: Args,
-    folder: PathBuf,
+    dir: PathBuf,
     origin: Origin,
     format: Format,
     owner: Ownership,
@@ -38,14 +38,14 @@ struct Extraction {
 impl Record {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let key = json!(["name", "source", "options"].map(|argument| args.get(argument))).to_string();
-        let path = PathBuf::from(format!("{CACHE_FOLDER}/archives/{}", blake3::hash(key.as_bytes())));
+        let path = PathBuf::from(format!("{CACHE_DIR}/archives/{}", blake3::hash(key.as_bytes())));
         let text = host.read_text(&path)?.unwrap_or_default();
         let (version, list) = text.split_once('\n').unzip();
         Ok(Self { path, version: version.map(Into::into), list: list.unwrap_or_default().into() })
     }
 
     fn write(&self, host: &HostMut, version: &str, list: &str) -> Result<(), FunctionError> {
-        host.create_cache_folder(self.path.parent().unwrap_or(&self.path))?;
+        host.create_cache_dir(self.path.parent().unwrap_or(&self.path))?;
         host.write(&self.path, format!("{version}\n{list}"), 0o600)
     }
 
@@ -74,8 +74,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         return Found::lacking(complaint);
     }
     let extraction =
-        Extraction { args: args.clone(), folder: name.into(), origin, format, owner, record, archive: OnceCell::new() };
-    if extraction.origin.is_remote() && !host.is_folder(&extraction.folder) {
+        Extraction { args: args.clone(), dir: name.into(), origin, format, owner, record, archive: OnceCell::new() };
+    if extraction.origin.is_remote() && !host.is_dir(&extraction.dir) {
         extraction.origin.checksum(host)?;
         return Found::differs(extraction.foretold(), |host| extraction.compare(host)?.act(host));
     }
@@ -86,7 +86,7 @@ impl Extraction {
     fn compare(self, host: &Host) -> Looked {
         let (args, version) = (&self.args, self.version(host)?);
         let is_known = self.record.is(&version);
-        if is_known && args.flag("skip_files_list_verify", false)? && host.is_folder(&self.folder) {
+        if is_known && args.flag("skip_files_list_verify", false)? && host.is_dir(&self.dir) {
             return Found::as_wanted("The archive has the hash of the one that was extracted");
         }
         let list = if is_known {
@@ -118,8 +118,8 @@ impl Extraction {
     }
 
     fn foretold(&self) -> StateResult {
-        let (url, folder) = (without_password(&self.origin.url), self.folder.display());
-        StateResult::new(format!("Archive {url} would be extracted to {folder}/"), json!({"extracted": url}))
+        let (url, dir) = (without_password(&self.origin.url), self.dir.display());
+        StateResult::new(format!("Archive {url} would be extracted to {dir}/"), json!({"extracted": url}))
     }
 
     /// The archive on this machine, fetched and checked once.
@@ -154,7 +154,7 @@ impl Extraction {
         if top.is_empty() {
             return Err(cannot("extract", without_password(&self.origin.url))("it holds no files"));
         }
-        if self.args.flag("enforce_toplevel", true)? && (count(Kind::Folder) > 1 || count(Kind::File) > 0) {
+        if self.args.flag("enforce_toplevel", true)? && (count(Kind::Directory) > 1 || count(Kind::File) > 0) {
             return Err(FunctionError::Failed(
                 "Archive does not have a single top-level directory: set enforce_toplevel to False".into(),
             ));
@@ -166,9 +166,9 @@ impl Extraction {
     fn survey(&self, host: &Host, members: &[Member]) -> Result<(bool, Vec<PathBuf>), FunctionError> {
         let (mut is_complete, mut in_the_way) = (true, Vec::new());
         for member in members {
-            let path = self.folder.join(&member.path);
+            let path = self.dir.join(&member.path);
             let fits = host.symlink_metadata(&path)?.map(|found| match member.kind {
-                Kind::Folder => found.is_dir(),
+                Kind::Directory => found.is_dir(),
                 Kind::Link => found.is_symlink(),
                 Kind::File => !found.is_dir(),
             });
@@ -193,7 +193,7 @@ impl Extraction {
     }
 
     fn tops(&self, members: &[Member]) -> Vec<PathBuf> {
-        top_level(members).iter().map(|member| self.folder.join(&member.path)).collect()
+        top_level(members).iter().map(|member| self.dir.join(&member.path)).collect()
     }
 
     /// The paths that do not belong to `user` and `group` yet.
@@ -201,9 +201,9 @@ impl Extraction {
         let mut tops = self.tops(members);
         if self.args.filled("enforce_ownership_on").is_some() {
             tops = vec![absolute(host, &self.args, "enforce_ownership_on")?.into()];
-            if !tops[0].starts_with(&self.folder) {
+            if !tops[0].starts_with(&self.dir) {
                 return Err(
-                    ArgumentError(format!("enforce_ownership_on must be within {}", self.folder.display())).into()
+                    ArgumentError(format!("enforce_ownership_on must be within {}", self.dir.display())).into()
                 );
             }
         }
@@ -226,33 +226,33 @@ impl Extraction {
         // A directory comes after its content. Once it is the user's, the hard links in it may be refused.
         let mut paths = Vec::from_iter(paths);
         paths.sort();
-        paths.iter().rev().try_for_each(|path| host.set_permissions_below(&self.folder, path, owner))
+        paths.iter().rev().try_for_each(|path| host.set_permissions_below(&self.dir, path, owner))
     }
 
     fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<StateResult, FunctionError> {
-        let (args, folder, mut changes) = (&self.args, &self.folder, json!({}));
+        let (args, dir, mut changes) = (&self.args, &self.dir, json!({}));
         let (archive, owner) = (self.archive(host)?, self.owner.permissions(host)?);
         let names = super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
         self.record.write(host, UNFINISHED, "")?;
         if args.flag("clean_parent", false)? {
-            host.remove(folder)?;
-            removed = vec![folder.clone()];
+            host.remove(dir)?;
+            removed = vec![dir.clone()];
         } else if args.flag("clean", false)? {
             removed = self.tops(members);
         }
         if !removed.is_empty() {
-            removed.iter().try_for_each(|path| host.remove_below(folder, path))?;
+            removed.iter().try_for_each(|path| host.remove_below(dir, path))?;
             changes["removed"] = removed.iter().map(|path| path.to_string_lossy()).collect();
         }
-        if !host.is_folder(folder) {
-            host.create_folders_with(folder, Permissions { gid: None, ..owner })?;
-            changes["directories_created"] = json!([format!("{}/", folder.display())]);
+        if !host.is_dir(dir) {
+            host.create_dirs_with(dir, Permissions { gid: None, ..owner })?;
+            changes["directories_created"] = json!([format!("{}/", dir.display())]);
         }
-        self.format.unpack(host, args, archive.path(), members, folder)?;
+        self.format.unpack(host, args, archive.path(), members, dir)?;
         if self.format == Format::Zip && !args.flag("extract_perms", true)? {
             for member in members {
-                let mode = if member.kind == Kind::Folder { 0o777 } else { 0o666 } & !host.umask();
-                host.set_permissions_below(folder, &folder.join(&member.path), Permissions::mode(mode))?;
+                let mode = if member.kind == Kind::Directory { 0o777 } else { 0o666 } & !host.umask();
+                host.set_permissions_below(dir, &dir.join(&member.path), Permissions::mode(mode))?;
             }
         }
         let foreign = self.foreign(host, members)?;
@@ -261,6 +261,6 @@ impl Extraction {
             changes["updated ownership"] = true.into();
         }
         changes["extracted_files"] = names;
-        Ok(StateResult::new(format!("{} extracted to {}/", without_password(&self.origin.url), folder.display()), changes))
+        Ok(StateResult::new(format!("{} extracted to {}/", without_password(&self.origin.url), dir.display()), changes))
     }
 }

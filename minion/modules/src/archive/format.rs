@@ -23,7 +23,7 @@ pub(super) struct Member {
 /// What a member is. The links of a zip file count as files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    Folder,
+    Directory,
     File,
     Link,
 }
@@ -63,19 +63,19 @@ impl Format {
         host.query(&program)?.checked()
     }
 
-    /// Reads such a list. An archive with a member that would land outside its folder is refused as a whole.
+    /// Reads such a list. An archive with a member that would land outside its directory is refused as a whole.
     pub(super) fn members(self, list: &str) -> Result<Vec<Member>, FunctionError> {
         let mut members = Vec::new();
         for line in list.lines() {
             let (path, kind) = match self {
-                Self::Zip => (line.into(), if line.ends_with('/') { Kind::Folder } else { Kind::File }),
+                Self::Zip => (line.into(), if line.ends_with('/') { Kind::Directory } else { Kind::File }),
                 Self::Tar if line.starts_with('V') => continue,
-                Self::Tar if line.starts_with('d') => (unquoted(line), Kind::Folder),
+                Self::Tar if line.starts_with('d') => (unquoted(line), Kind::Directory),
                 Self::Tar => (unquoted(line), if line.starts_with('l') { Kind::Link } else { Kind::File }),
             };
             if path.has_root() || path.components().any(|part| part == Component::ParentDir) {
                 return Err(FunctionError::Failed(format!(
-                    "The archive holds {}, which leads out of its folder: do not trust it",
+                    "The archive holds {}, which leads out of its directory: do not trust it",
                     path.display()
                 )));
             }
@@ -85,14 +85,14 @@ impl Format {
         Ok(members)
     }
 
-    /// Unpacks `members` into an existing folder, over what is there.
+    /// Unpacks `members` into an existing directory, over what is there.
     pub(super) fn unpack(
         self,
         host: &HostMut,
         args: &Args,
         archive: &Path,
         members: &[Member],
-        folder: &Path,
+        dir: &Path,
     ) -> Result<(), FunctionError> {
         let program = match self {
             Self::Tar => tar(args, archive)?.arg("-x"),
@@ -110,23 +110,23 @@ impl Format {
             }
         };
         let program = program.uses(parents(members.iter().map(|member| member.path.as_path())), Access::ByName);
-        let program = program.runas(args.text("runas")?).cwd(Some(host.followed(folder).display().to_string()));
+        let program = program.runas(args.text("runas")?).cwd(Some(host.followed(dir).display().to_string()));
         host.run(&program)?.checked().map(drop)
     }
 }
 
 impl Member {
-    /// Its name, with a slash behind that of a folder.
+    /// Its name, with a slash behind that of a directory.
     pub(super) fn name(&self) -> String {
-        format!("{}{}", self.path.display(), if self.kind == Kind::Folder { "/" } else { "" })
+        format!("{}{}", self.path.display(), if self.kind == Kind::Directory { "/" } else { "" })
     }
 }
 
-/// The things at the top of an archive, whether or not it has entries for its folders.
+/// The things at the top of an archive, whether or not it has entries for its directories.
 pub(super) fn top_level(members: &[Member]) -> Vec<Member> {
     let top = |member: &Member| {
         let path: PathBuf = member.path.iter().take(1).collect();
-        Member { kind: if path == member.path { member.kind } else { Kind::Folder }, path }
+        Member { kind: if path == member.path { member.kind } else { Kind::Directory }, path }
     };
     members.iter().map(top).collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) const STATES: &[State] = &[State {
     name: "archive.extracted",
-    doc: "Unpacks a tar or zip file into a folder, unless all its members are there.",
+    doc: "Unpacks a tar or zip file into a directory, unless all its members are there.",
     parameters: parameters!(
         "name, source, source_hash=None, source_hash_name=None, source_hash_update=False, skip_files_list_verify=False, \
          skip_verify=False, password=None, options=None, list_options=None, force=False, overwrite=False, clean=False, \
@@ -158,14 +158,14 @@ fn zip(host: &HostMut, args: &Args) -> Outcomes {
 
 fn unzip(host: &HostMut, args: &Args) -> Outcomes {
     check_options(&args.words("options")?, "ajnoquDL", &[])?;
-    let (archive, folder) = (host.fetch(&absolute(host, args, "zip_file")?, "")?, absolute(host, args, "dest")?);
+    let (archive, dir) = (host.fetch(&absolute(host, args, "zip_file")?, "")?, absolute(host, args, "dest")?);
     let members = Format::Zip.members(&Format::Zip.list(host, args, archive.path())?)?;
     let excluded: Vec<Glob> = names(args, "excludes")?.iter().map(|name| Glob::new(name)).collect();
     let names =
         trimmed(args, members.iter().map(Member::name).filter(|name| !excluded.iter().any(|glob| glob.matches(name))))?;
-    let mkdir = Program::new("mkdir").arg("-p").path_arg("", host.path(&folder), Access::ByName);
+    let mkdir = Program::new("mkdir").arg("-p").path_arg("", host.path(&dir), Access::ByName);
     host.run(&mkdir.runas(args.text("runas")?))?.checked()?;
-    Format::Zip.unpack(host, args, archive.path(), &members, folder.as_ref())?;
+    Format::Zip.unpack(host, args, archive.path(), &members, dir.as_ref())?;
     Ok(names.into())
 }
 
@@ -182,7 +182,7 @@ fn list(host: &Host, args: &Args) -> Outcomes {
     }
     let mut lists = json!({});
     for (prefix, members) in [("", &members), ("top_level_", &format::top_level(&members))] {
-        for (key, kind) in [("dirs", Kind::Folder), ("files", Kind::File), ("links", Kind::Link)] {
+        for (key, kind) in [("dirs", Kind::Directory), ("files", Kind::File), ("links", Kind::Link)] {
             lists[format!("{prefix}{key}")] =
                 members.iter().filter(|member| member.kind == kind).map(Member::name).collect();
         }

@@ -118,9 +118,9 @@ fn chroot(mut program: Program, root: String) -> Program {
 
     let owner: Vec<String> =
         [program.runas.take().or(Some("0".into())), program.group.take()].into_iter().flatten().collect();
-    let (owner, folder) = (format!("--userspec={}", owner.join(":")), program.cwd.take().unwrap_or_else(|| "/".into()));
+    let (owner, dir) = (format!("--userspec={}", owner.join(":")), program.cwd.take().unwrap_or_else(|| "/".into()));
     let enter = ["unshare", "--mount", "sh", "-c", ENTER, &root, &owner, "--", &root];
-    let inside = ["/bin/sh", "-c", r#"cd "$0" && exec "$@""#, &folder];
+    let inside = ["/bin/sh", "-c", r#"cd "$0" && exec "$@""#, &dir];
     program.words.splice(..0, enter.into_iter().chain(inside).map(str::to_owned));
     program
 }

@@ -30,18 +30,18 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 
 fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, FunctionError> {
     let options = Args::bind(parameters!("cache=True, rm=True, buildargs=None"), &[], &args.mapping("kwargs")?)?;
-    let folder = args.required_text("build")?;
+    let dir = args.required_text("build")?;
     let mut program = docker
         .args(["build", "--tag", reference])
-        .args(args.filled_line("dockerfile")?.map(|file| format!("--file={}", Path::new(&folder).join(file).display())))
+        .args(args.filled_line("dockerfile")?.map(|file| format!("--file={}", Path::new(&dir).join(file).display())))
         .args((!options.flag("cache", true)?).then_some("--no-cache"))
         .args((!options.flag("rm", true)?).then_some("--rm=false"));
     for (name, value) in options.texts_by_name("buildargs")? {
         // Without a value on the command line, the client takes that of its environment.
         program = program.arg(format!("--build-arg={name}")).env(name, value);
     }
-    let dockerfile = args.filled_line("dockerfile")?.map(|file| Path::new(&folder).join(file));
-    Ok(program.uses(dockerfile, Access::ByName).arg("--").path_arg("", &folder, Access::ByName))
+    let dockerfile = args.filled_line("dockerfile")?.map(|file| Path::new(&dir).join(file));
+    Ok(program.uses(dockerfile, Access::ByName).arg("--").path_arg("", &dir, Access::ByName))
 }
 
 fn load(host: &HostMut, daemon: &Daemon, args: &Args, reference: &str) -> Result<(), FunctionError> {

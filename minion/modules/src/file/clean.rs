@@ -1,4 +1,4 @@
-//! The arguments `clean`, `include_pat` and `exclude_pat`: what in a folder belongs to no state.
+//! The arguments `clean`, `include_pat` and `exclude_pat`: what in a directory belongs to no state.
 
 use crate::python::Regex;
 use crate::{Args, ArgumentError, FunctionError, Host};
@@ -31,19 +31,19 @@ impl Patterns {
     }
 }
 
-/// What `clean` removes from `folder`: all but `kept`, what `exclude_pat` matches, and the folders that these lie in.
-pub(super) fn strays(host: &Host, args: &Args, folder: &Path, mut kept: Vec<PathBuf>) -> Result<Vec<PathBuf>, FunctionError> {
-    if host.resolve(folder) == Path::new("/") {
-        return Err(FunctionError::Failed("Refusing to clean the root folder".into()));
+/// What `clean` removes from `dir`: all but `kept`, what `exclude_pat` matches, and the directories that these lie in.
+pub(super) fn strays(host: &Host, args: &Args, dir: &Path, mut kept: Vec<PathBuf>) -> Result<Vec<PathBuf>, FunctionError> {
+    if host.resolve(dir) == Path::new("/") {
+        return Err(FunctionError::Failed("Refusing to clean the root directory".into()));
     }
     let excluded = Patterns::read(args, "exclude_pat")?;
-    let all: Vec<PathBuf> = host.walk(folder, usize::MAX)?.into_iter().map(|(path, _)| path).collect();
+    let all: Vec<PathBuf> = host.walk(dir, usize::MAX)?.into_iter().map(|(path, _)| path).collect();
     for path in &all {
-        if excluded.matches(&path.strip_prefix(folder).unwrap_or(path).to_string_lossy())? {
+        if excluded.matches(&path.strip_prefix(dir).unwrap_or(path).to_string_lossy())? {
             kept.push(path.clone());
         }
     }
-    let kept: BTreeSet<&Path> = kept.iter().flat_map(|path| path.ancestors()).chain([folder]).collect();
+    let kept: BTreeSet<&Path> = kept.iter().flat_map(|path| path.ancestors()).chain([dir]).collect();
     let is_stray = |path: &PathBuf| !kept.contains(path.as_path()) && path.parent().is_some_and(|it| kept.contains(it));
     Ok(all.into_iter().filter(is_stray).collect())
 }

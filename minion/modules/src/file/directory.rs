@@ -1,4 +1,4 @@
-//! `file.directory`: a folder, the owners and modes of what is in it, and nothing in it that no state asked for.
+//! `file.directory`: a directory, the owners and modes of what is in it, and nothing in it that no state asked for.
 
 use super::{Ownership, absolute, clean, ensure_parent, ownership, paths, recurse};
 use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, StateResult, python};
@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 const RECURSE_WORDS: [&str; 6] = ["user", "group", "mode", "ignore_files", "ignore_dirs", "silent"];
 
-/// What the folder and its content should be like.
+/// What the directory and its content should be like.
 struct Wanted {
     own: Ownership,
     /// `None` where `recurse` leaves them out.
     files: Option<Ownership>,
-    folders: Option<Ownership>,
+    dirs: Option<Ownership>,
     is_silent: bool,
 }
 
@@ -47,30 +47,30 @@ impl Wanted {
             })
         };
         let files = below("ignore_files", ownership::mode(args, "file_mode")?.or(own.mode));
-        Ok(Self { files, folders: below("ignore_dirs", own.mode), is_silent: has("silent"), own })
+        Ok(Self { files, dirs: below("ignore_dirs", own.mode), is_silent: has("silent"), own })
     }
 
-    fn mends(&self, host: &Host, args: &Args, folder: &Path) -> Result<Vec<Mend>, FunctionError> {
+    fn mends(&self, host: &Host, args: &Args, dir: &Path) -> Result<Vec<Mend>, FunctionError> {
         let depth = args.integer::<usize>("max_depth")?.unwrap_or(usize::MAX);
-        let mut all = host.walk(folder, if self.files.is_some() || self.folders.is_some() { depth } else { 0 })?;
+        let mut all = host.walk(dir, if self.files.is_some() || self.dirs.is_some() { depth } else { 0 })?;
         if !args.flag("children_only", false)? {
-            all.extend(host.symlink_metadata(folder)?.map(|found| (folder.to_owned(), found)));
+            all.extend(host.symlink_metadata(dir)?.map(|found| (dir.to_owned(), found)));
         }
         let (follows, mut mends) = (args.flag("follow_symlinks", false)?, Vec::new());
         for (path, found) in all {
-            let is_folder = found.is_dir() || found.is_symlink() && host.is_folder(&path);
-            let ownership = match is_folder {
-                true if path == folder => Some(&self.own),
-                true => self.folders.as_ref(),
+            let is_dir = found.is_dir() || found.is_symlink() && host.is_dir(&path);
+            let ownership = match is_dir {
+                true if path == dir => Some(&self.own),
+                true => self.dirs.as_ref(),
                 false => self.files.as_ref(),
             };
             let behind = (follows && found.is_symlink()).then(|| host.follow(&path)).transpose()?;
             let found = if behind.is_some() { host.metadata(&path)? } else { Some(found) };
             let Some((ownership, found)) = ownership.zip(found) else { continue };
             let mut ownership = ownership.clone();
-            if path == folder && found.is_symlink() {
+            if path == dir && found.is_symlink() {
                 // Given to a user who does not own its target, the link would be refused from then on.
-                let target_owner = host.metadata(folder)?.map(|target| target.uid());
+                let target_owner = host.metadata(dir)?.map(|target| target.uid());
                 ownership.user.take_if(|user| host.uid(user) != target_owner);
             }
             let changes = ownership.changes(host, &found);
@@ -86,15 +86,15 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["max_depth", "clean"])?;
     let (name, wanted) = (absolute(host, args, "name")?, Wanted::read(args)?);
     let link_will_do = args.flag("allow_symlink", true)? && !args.flag("force", false)?;
-    if !host.is_folder(&name) || !link_will_do && host.link(&name).is_some() {
+    if !host.is_dir(&name) || !link_will_do && host.link(&name).is_some() {
         return create(host, args.clone(), name, wanted.own);
     }
-    let folder = PathBuf::from(&name);
-    host.follow(&folder)?;
-    let mends = wanted.mends(host, args, &folder)?;
+    let dir = PathBuf::from(&name);
+    host.follow(&dir)?;
+    let mends = wanted.mends(host, args, &dir)?;
     let mut strays = Vec::new();
     if args.flag("clean", false)? {
-        strays = clean::strays(host, args, &folder, recurse::required(host, args, &folder)?)?;
+        strays = clean::strays(host, args, &dir, recurse::required(host, args, &dir)?)?;
     }
     let mut changes: Map =
         mends.iter().map(|mend| (mend.path.display().to_string(), mend.changes.clone().into())).collect();
@@ -104,21 +104,21 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     }
     let mut changes = if wanted.is_silent { json!({"recursion": "Changes silenced"}) } else { changes.into() };
     Found::differs(foretold(changes.clone()), move |host| {
-        mend(host, &folder, &mends)?;
+        mend(host, &dir, &mends)?;
         if strays.is_empty() {
             return Ok(StateResult::new(format!("Directory {name} updated"), changes));
         }
-        strays.iter().try_for_each(|path| host.remove_below(&folder, path))?;
+        strays.iter().try_for_each(|path| host.remove_below(&dir, path))?;
         changes["removed"] = strays.iter().map(|path| path.to_string_lossy()).collect();
         Ok(StateResult::new(format!("Files cleaned from directory {name}"), changes))
     })
 }
 
-fn mend(host: &HostMut, folder: &Path, mends: &[Mend]) -> Result<(), FunctionError> {
+fn mend(host: &HostMut, dir: &Path, mends: &[Mend]) -> Result<(), FunctionError> {
     let permissions: Vec<_> = mends.iter().map(|mend| mend.ownership.permissions(host)).collect::<Result<_, _>>()?;
     mends.iter().zip(permissions).try_for_each(|(mend, permissions)| match &mend.behind {
         Some(behind) => host.set_permissions(behind, permissions),
-        None => host.set_permissions_below(folder, &mend.path, permissions),
+        None => host.set_permissions_below(dir, &mend.path, permissions),
     })
 }
 
@@ -146,7 +146,7 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
             None if in_the_way.is_some() => host.remove(path)?,
             None => ensure_parent(host, &args, path, &own, &format!("No directory to create {name} in"))?,
         }
-        host.create_folders_with(path, permissions)?;
+        host.create_dirs_with(path, permissions)?;
         Ok(StateResult::new("", changes))
     })
 }

@@ -33,8 +33,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::writes("file.makedirs", |host, args| {
         let path = PathBuf::from(absolute(host, args, "path")?);
-        let is_folder = args.required_text("path")?.ends_with('/');
-        mkdir(host, args, path.parent().filter(|_| !is_folder).unwrap_or(&path)).and(answer(Value::Null))
+        let is_dir = args.required_text("path")?.ends_with('/');
+        mkdir(host, args, path.parent().filter(|_| !is_dir).unwrap_or(&path)).and(answer(Value::Null))
     }),
     Function::writes("file.mkdir", |host, args| {
         mkdir(host, args, absolute(host, args, "dir_path")?.as_ref())
@@ -129,7 +129,7 @@ fn chown(host: &HostMut, args: &Args, follows: bool) -> Outcomes {
 
 fn mkdir(host: &HostMut, args: &Args, path: &Path) -> Outcomes {
     let owner = Ownership::read(args)?.with_mode(ownership::mode(args, "mode")?);
-    host.create_folders_with(path, owner.permissions(host)?).and(answer(true))
+    host.create_dirs_with(path, owner.permissions(host)?).and(answer(true))
 }
 
 fn link(host: &HostMut, args: &Args) -> Outcomes {
@@ -148,12 +148,12 @@ fn copy(host: &HostMut, args: &Args) -> Outcomes {
     paths::check_apart(host, &from, &to)?;
     if host.metadata(&from)?.ok_or_else(|| not_found(&source))?.is_dir() {
         if !args.flag("recurse", false)? {
-            return Err(cannot("copy", source)("it is a folder; set recurse"));
+            return Err(cannot("copy", source)("it is a directory; set recurse"));
         }
         if args.flag("remove_existing", false)? {
             host.remove(&to)?;
         }
-        host.create_folders(to.parent().unwrap_or(&to))?;
+        host.create_dirs(to.parent().unwrap_or(&to))?;
     }
     paths::copy_tree(host, &from, &to, Permissions::default()).and(answer(true))
 }
@@ -161,9 +161,9 @@ fn copy(host: &HostMut, args: &Args) -> Outcomes {
 fn move_path(host: &HostMut, args: &Args) -> Outcomes {
     let (source, target) = (absolute(host, args, "src")?, absolute(host, args, "dst")?);
     let (from, mut to) = (Path::new(&source), PathBuf::from(&target));
-    let is_into = host.is_folder(&to);
+    let is_into = host.is_dir(&to);
     to.extend(from.file_name().filter(|_| is_into));
-    if (is_into || host.is_folder(from)) && host.symlink_metadata(&to)?.is_some() {
+    if (is_into || host.is_dir(from)) && host.symlink_metadata(&to)?.is_some() {
         return Err(cannot("move to", to)("it exists; remove it first"));
     }
     paths::move_over(host, args, from, &to)?;

@@ -2,7 +2,7 @@
 
 use super::content::Content;
 use super::{Ownership, absolute, attributes, diff, ensure_parent, ownership};
-use crate::host::{CACHE_FOLDER, Permissions, cannot};
+use crate::host::{CACHE_DIR, Permissions, cannot};
 use crate::paths::TemporaryFile;
 use crate::source::Origin;
 use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, StateResult};
@@ -91,7 +91,7 @@ impl Managed {
         if !self.args.flag("create", true)? && !host.is_file(name) {
             return Ok(Some(format!("File {name} is not present and is not set for creation")));
         }
-        if self.found.as_ref().is_some_and(|found| !found.is_file()) && host.is_folder(name) {
+        if self.found.as_ref().is_some_and(|found| !found.is_file()) && host.is_dir(name) {
             return Err(FunctionError::Failed(format!("Specified target {name} is a directory")));
         }
         Ok(None)
@@ -178,18 +178,18 @@ impl Managed {
         attributes::around(host, args, path, || host.replace(path, &mut content.open()?, permissions))
     }
 
-    /// Runs `check_cmd` on a copy. The copy is its owner's alone: the folder of the real file may be what keeps it secret.
+    /// Runs `check_cmd` on a copy. The copy is its owner's alone: the directory of the real file may be what keeps it secret.
     fn check(&self, host: &HostMut, content: &Content, permissions: Permissions) -> Result<(), FunctionError> {
         for command in self.args.filled("check_cmd").map_or(Ok(Vec::new()), |_| self.args.texts("check_cmd"))? {
-            let folder = self.args.filled_text("tmp_dir")?.map_or_else(std::env::temp_dir, |folder| host.path(folder));
+            let dir = self.args.filled_text("tmp_dir")?.map_or_else(std::env::temp_dir, |dir| host.path(dir));
             let (suffix, mut content) = (self.args.text("tmp_ext")?.unwrap_or_default(), content.open()?);
             let reader = host.with_login(Program::default()).runas.and_then(|user| host.uid(&user));
-            let copy = TemporaryFile::create(&folder, &suffix, reader, permissions.uid).and_then(|(copy, mut file)| {
+            let copy = TemporaryFile::create(&dir, &suffix, reader, permissions.uid).and_then(|(copy, mut file)| {
                 io::copy(&mut content, &mut file)?;
                 Permissions { mode: permissions.mode.map(|mode| mode & 0o770), ..permissions }.apply(&file)?;
                 Ok(copy)
             });
-            let copy = copy.map_err(cannot("write a copy for check_cmd to", folder))?;
+            let copy = copy.map_err(cannot("write a copy for check_cmd to", dir))?;
             let line = format!("{} \"$1\"", command.trim_end());
             let shell = host.grain("shell").unwrap_or("/bin/sh");
             let ran = host.run(&Program::new(shell).args(["-c", &line, shell, &copy.path().to_string_lossy()]))?;
@@ -211,8 +211,8 @@ impl Managed {
         let Some(found) = self.found.as_ref().filter(|found| is_asked && found.is_file()) else { return Ok(()) };
         let now = i64::try_from(host.context.clock.wall_unix_micros()).unwrap_or_default();
         let now = jiff::Timestamp::from_microsecond(now).unwrap_or_default().strftime("%a_%b_%d_%H:%M:%S_%6f_%Y");
-        let backup = PathBuf::from(format!("{CACHE_FOLDER}/file_backup{}_{now}", host.resolve(&self.path).display()));
-        host.create_cache_folder(backup.parent().unwrap_or(Path::new(CACHE_FOLDER)))?;
+        let backup = PathBuf::from(format!("{CACHE_DIR}/file_backup{}_{now}", host.resolve(&self.path).display()));
+        host.create_cache_dir(backup.parent().unwrap_or(Path::new(CACHE_DIR)))?;
         host.replace(&backup, &mut host.open_existing(&self.path)?, Permissions::of(found))
     }
 }

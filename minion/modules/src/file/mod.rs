@@ -1,7 +1,7 @@
-//! `file.*`: files, folders and links. This file has the table of states; [`functions`] has what people run by hand.
+//! `file.*`: files, directories and links. This file has the table of states; [`functions`] has what people run by hand.
 //!
 //! **Invariants.** Content is replaced in one step, with its owner and mode already set. Links are followed by the rule of
-//! [`crate::paths`]. Names in a folder may be any bytes.
+//! [`crate::paths`]. Names in a directory may be any bytes.
 //!
 //! **Caveat.** An edited file is a new file: other hard links keep the old content.
 
@@ -37,7 +37,7 @@ use std::path::Path;
 pub(super) const STATES: &[State] = &[
     State::new(
         "file.absent",
-        "Removes a file, a link or a whole folder.",
+        "Removes a file, a link or a whole directory.",
         parameters!("name, **kwargs"),
         paths::absent,
     ),
@@ -75,7 +75,7 @@ pub(super) const STATES: &[State] = &[
     ),
     State::new(
         "file.copy",
-        "Copies a file or folder of the host, unless the copy is there.",
+        "Copies a file or directory of the host, unless the copy is there.",
         parameters!(
             "name, source, force=False, makedirs=False, preserve=False, user=None, group=None, mode=None, dir_mode=None, \
              subdir=False, **kwargs"
@@ -84,7 +84,7 @@ pub(super) const STATES: &[State] = &[
     ),
     State::new(
         "file.directory",
-        "Keeps a folder with its owner and mode, and those of its content.",
+        "Keeps a directory with its owner and mode, and those of its content.",
         parameters!(
             "name, user=None, group=None, recurse=None, max_depth=None, dir_mode=None, file_mode=None, makedirs=False, \
              clean=False, exclude_pat=None, follow_symlinks=False, force=False, backupname=None, allow_symlink=True, \
@@ -139,7 +139,7 @@ pub(super) const STATES: &[State] = &[
     ),
     State::new(
         "file.recurse",
-        "Keeps a folder equal to one of the state tree.",
+        "Keeps a directory equal to one of the state tree.",
         parameters!(
             "name, source, keep_source=True, clean=False, user=None, group=None, dir_mode=None, file_mode=None, \
              sym_mode=None, template=None, context=None, replace=True, defaults=None, include_empty=False, backup='', \
@@ -150,7 +150,7 @@ pub(super) const STATES: &[State] = &[
     ),
     State::new(
         "file.rename",
-        "Moves a file or folder, if it is still there.",
+        "Moves a file or directory, if it is still there.",
         parameters!("name, source, force=False, makedirs=False, **kwargs"),
         paths::rename,
     ),
@@ -213,18 +213,18 @@ fn expand_home(host: &Host, path: &str) -> String {
     home.map_or_else(|| path.into(), |home| home + rest)
 }
 
-/// Makes sure of the folder that `path` lies in: makes it if `makedirs` says so, and otherwise fails with `complaint`.
+/// Makes sure of the directory that `path` lies in: makes it if `makedirs` says so, and otherwise fails with `complaint`.
 fn ensure_parent(
     host: &HostMut,
     args: &Args,
     path: &Path,
-    folders: &Ownership,
+    dirs: &Ownership,
     complaint: &str,
 ) -> Result<(), FunctionError> {
     host.check_parents(path)?;
-    match path.parent().filter(|parent| !host.is_folder(parent)) {
+    match path.parent().filter(|parent| !host.is_dir(parent)) {
         None => Ok(()),
-        Some(parent) if args.flag("makedirs", false)? => host.create_folders_with(parent, folders.permissions(host)?),
+        Some(parent) if args.flag("makedirs", false)? => host.create_dirs_with(parent, dirs.permissions(host)?),
         Some(_) => Err(FunctionError::Failed(complaint.into())),
     }
 }

@@ -31,7 +31,7 @@ impl Ownership {
         Self { user: Some(user), group, mode: self.mode }
     }
 
-    /// For the folders that `makedirs` makes above a file: `dir_mode`, or the file's mode with `x` wherever it gives any right.
+    /// For the directories that `makedirs` makes above a file: `dir_mode`, or the file's mode with `x` wherever it gives any right.
     pub(super) fn of_parents(&self, args: &Args) -> Result<Self, ArgumentError> {
         let searchable = |mode: u32| (mode & 0o777) | ((mode >> 1 | mode >> 2) & 0o111);
         Ok(self.with_mode(mode(args, "dir_mode")?.or(self.mode.map(searchable))))

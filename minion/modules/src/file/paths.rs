@@ -70,7 +70,7 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     let Some(found) = host.metadata(&source)? else {
         return Found::lacking(format!("Source file \"{source}\" is not present"));
     };
-    if args.flag("subdir", false)? && host.is_folder(&name) {
+    if args.flag("subdir", false)? && host.is_dir(&name) {
         name += &source[source.rfind('/').unwrap_or(0)..];
     }
     if let Some(comment) = occupied(host, &args, &name)? {
@@ -141,14 +141,14 @@ pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), Fun
     Ok(())
 }
 
-/// Copies a file, a link or a folder. All of it gets the owner of `permissions`, and its top the mode; the rest is as in the original.
+/// Copies a file, a link or a directory. All of it gets the owner of `permissions`, and its top the mode; the rest is as in the original.
 pub(super) fn copy_tree(host: &HostMut, from: &Path, to: &Path, permissions: Permissions) -> Result<(), FunctionError> {
     let Some(found) = host.symlink_metadata(from)? else { return Ok(()) };
     let own = permissions.or(Permissions::of(&found));
     if let Some(target) = host.link(from) {
         host.symlink(to, &target)?;
     } else if found.is_dir() {
-        host.create_folders_with(to, Permissions::mode(0o700))?;
+        host.create_dirs_with(to, Permissions::mode(0o700))?;
         for child in host.children(from)? {
             let to = to.join(child.file_name().unwrap_or_default());
             copy_tree(host, &child, &to, Permissions { mode: None, ..permissions })?;
@@ -165,7 +165,7 @@ pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> 
     let may_copy = !args.flag("disallow_copy_and_unlink", false)?;
     // What a rename cannot replace steps aside, and is removed only when its successor is in place.
     let aside = to.with_added_extension("saltern-old~");
-    let is_in_the_way = (host.is_folder(from) || host.is_folder(to)) && host.symlink_metadata(to)?.is_some();
+    let is_in_the_way = (host.is_dir(from) || host.is_dir(to)) && host.symlink_metadata(to)?.is_some();
     let is_moved = host.at("move", from, |from| {
         let to = host.resolver().locate(to, LastLink::Keep)?;
         let aside = to.sibling(aside.file_name().unwrap_or_default());
@@ -188,7 +188,7 @@ pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> 
     host.remove(from)
 }
 
-/// Has `build` make what goes to `to` under another name first: half a folder under the right one would pass for whole in the next run.
+/// Has `build` make what goes to `to` under another name first: half a directory under the right one would pass for whole in the next run.
 fn build_beside(host: &HostMut, to: &Path, build: impl FnOnce(&Path) -> Result<(), FunctionError>) -> Result<(), FunctionError> {
     let unfinished = to.with_added_extension("saltern~");
     host.remove(&unfinished)?;

@@ -24,7 +24,7 @@ pub(crate) const QUERIES: &[Function] = &[
     Function::reads("file.contains_regex", contains_regex),
     Function::reads("file.directory_exists", |host, args| {
         let path = path(host, args)?;
-        answer(!path.is_empty() && host.is_folder(path))
+        answer(!path.is_empty() && host.is_dir(path))
     }),
     Function::reads("file.dirname", dirname),
     Function::reads("file.diskusage", diskusage),
@@ -175,7 +175,7 @@ pub(super) fn search(host: &Host, args: &Args) -> Outcomes {
 fn dirname(_: &Host, args: &Args) -> Outcomes {
     let path = args.required_text("path")?;
     let head = path.trim_end_matches(|letter| letter != '/');
-    answer(Some(head.trim_end_matches('/')).filter(|folder| !folder.is_empty()).unwrap_or(head))
+    answer(Some(head.trim_end_matches('/')).filter(|dir| !dir.is_empty()).unwrap_or(head))
 }
 
 fn diskusage(host: &Host, args: &Args) -> Outcomes {
@@ -188,7 +188,7 @@ fn diskusage(host: &Host, args: &Args) -> Outcomes {
 
 fn readdir(host: &Host, args: &Args) -> Outcomes {
     let path = path(host, args)?;
-    if !host.is_folder(&path) {
+    if !host.is_dir(&path) {
         return Err(not_found(&path));
     }
     let children = host.children(path)?;

@@ -1,4 +1,4 @@
-//! `file.recurse`: a folder of the state tree, as one `file.directory`, `file.managed` or `file.symlink` for each thing in it.
+//! `file.recurse`: a directory of the state tree, as one `file.directory`, `file.managed` or `file.symlink` for each thing in it.
 
 use super::clean::{self, Patterns};
 use super::{absolute, directory, managed, symlink};
@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 /// What should be at a path.
 #[derive(PartialEq)]
 enum Item {
-    Folder,
+    Directory,
     File { source: String },
     Link { target: String },
 }
 
-/// By path, so each folder stands before its content.
+/// By path, so each directory stands before its content.
 type Items = BTreeMap<PathBuf, Item>;
 
 impl Item {
@@ -27,10 +27,10 @@ impl Item {
         let args = args.clone().with("name", path.to_string_lossy()).with("makedirs", true);
         match self {
             // The link keeps its owner, by which it is trusted.
-            Self::Folder if host.link(path).is_some() && host.is_folder(path) => {
+            Self::Directory if host.link(path).is_some() && host.is_dir(path) => {
                 host.follow(path).and(Found::as_wanted(""))
             }
-            Self::Folder => {
+            Self::Directory => {
                 let unset = ["clean", "file_mode", "recurse", "force"];
                 directory::look(host, &unset.into_iter().fold(args, |args, key| args.with(key, Value::Null)))
             }
@@ -46,8 +46,8 @@ impl Item {
     fn displaces(&self, host: &Host, args: &Args, path: &Path) -> Result<bool, FunctionError> {
         Ok(args.flag("clean", false)?
             && match self {
-                Self::Folder => host.is_file(path),
-                Self::File { .. } => host.is_folder(path) && args.flag("replace", true)?,
+                Self::Directory => host.is_file(path),
+                Self::File { .. } => host.is_dir(path) && args.flag("replace", true)?,
                 Self::Link { .. } => false,
             })
     }
@@ -56,18 +56,18 @@ impl Item {
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.refuse("mode", "use file_mode and dir_mode")?;
     let name = absolute(host, args, "name")?;
-    let folder = PathBuf::from(&name);
-    let mut items = items(host, args, &folder)?;
-    if !host.is_folder(&folder) {
-        if host.metadata(&folder)?.is_some() {
+    let dir = PathBuf::from(&name);
+    let mut items = items(host, args, &dir)?;
+    if !host.is_dir(&dir) {
+        if host.metadata(&dir)?.is_some() {
             return Err(FunctionError::Failed(format!("The path {name} exists and is not a directory")));
         }
-        items.insert(folder.clone(), Item::Folder);
+        items.insert(dir.clone(), Item::Directory);
     }
     let mut strays = Vec::new();
     if args.flag("clean", false)? {
-        let kept = items.keys().cloned().chain(required(host, args, &folder)?).collect();
-        strays = clean::strays(host, args, &folder, kept)?;
+        let kept = items.keys().cloned().chain(required(host, args, &dir)?).collect();
+        strays = clean::strays(host, args, &dir, kept)?;
     }
     let (mut changes, mut differing) = (Map::new(), Items::new());
     for (path, item) in items {
@@ -91,7 +91,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let args = args.clone();
     Found::differs(StateResult::new(format!("The directory {name} is set to be updated"), changes), move |host| {
         let mut changes = Map::new();
-        Ok(match act(host, &args, &folder, &differing, &strays, &mut changes) {
+        Ok(match act(host, &args, &dir, &differing, &strays, &mut changes) {
             Ok(()) => StateResult::new(format!("Recursively updated {name}"), changes),
             Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
         })
@@ -102,7 +102,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 fn act(
     host: &HostMut,
     args: &Args,
-    folder: &Path,
+    dir: &Path,
     items: &Items,
     strays: &[PathBuf],
     changes: &mut Map,
@@ -114,7 +114,7 @@ fn act(
         changes.insert(path.display().to_string(), item.look(host, args, path)?.act(host)?.changes);
     }
     if !strays.is_empty() {
-        strays.iter().try_for_each(|path| host.remove_below(folder, path))?;
+        strays.iter().try_for_each(|path| host.remove_below(dir, path))?;
         changes.insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
     }
     Ok(())
@@ -125,7 +125,7 @@ pub fn managed_files(host: &Host, args: &Args) -> Result<impl Iterator<Item = Ar
     let (items, args) = (items(host, args, Path::new(&args.required_text("name")?))?, args.clone());
     Ok(items.into_iter().filter_map(move |(path, item)| match item {
         Item::File { source } => Some(of_file(args.clone().with("name", path.to_string_lossy()), &source)),
-        Item::Folder | Item::Link { .. } => None,
+        Item::Directory | Item::Link { .. } => None,
     }))
 }
 
@@ -134,27 +134,27 @@ fn of_file(args: Args, source: &str) -> Args {
     args.with("source", source).with("mode", mode)
 }
 
-/// What the first source that exists has for `folder`; with `merge`, what all have, and the earlier one wins.
-fn items(host: &Host, args: &Args, folder: &Path) -> Result<Items, FunctionError> {
+/// What the first source that exists has for `dir`; with `merge`, what all have, and the earlier one wins.
+fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
     let (sources, mut items) = (args.texts("source")?, None);
     for url in &sources {
         let Source::Tree { saltenv, path: root } = Source::parse(url, args.saltenv())? else {
-            return Err(ArgumentError("a folder can only come from salt://".into()).into());
+            return Err(ArgumentError("a directory can only come from salt://".into()).into());
         };
         let Some(entries) = host.tree().list(saltenv, root)? else { continue };
         let source = |path: &str| format!("salt://{root}/{path}?saltenv={saltenv}");
-        add(items.get_or_insert_default(), args, folder, entries, source)?;
+        add(items.get_or_insert_default(), args, dir, entries, source)?;
         if !args.flag("merge", false)? {
             break;
         }
     }
-    items.ok_or_else(|| FunctionError::Failed(format!("Recurse failed: the tree has no folder {}", sources.join(", "))))
+    items.ok_or_else(|| FunctionError::Failed(format!("Recurse failed: the tree has no directory {}", sources.join(", "))))
 }
 
 fn add(
     items: &mut Items,
     args: &Args,
-    folder: &Path,
+    dir: &Path,
     mut entries: Vec<TreeEntry>,
     source: impl Fn(&str) -> String,
 ) -> Result<(), FunctionError> {
@@ -163,20 +163,20 @@ fn add(
     let (keeps_links, keeps_empty) = (args.flag("keep_symlinks", false)?, args.flag("include_empty", false)?);
     entries.sort();
     for entry in entries {
-        let path = folder.join(&entry.path);
+        let path = dir.join(&entry.path);
         let is_chosen = entry.path.matches('/').count() <= depth_max
             && (args.filled("include_pat").is_none() || included.matches(&entry.path)?)
             && !excluded.matches(&entry.path)?;
-        let is_taken = path.ancestors().any(|above| items.get(above).is_some_and(|item| *item != Item::Folder))
+        let is_taken = path.ancestors().any(|above| items.get(above).is_some_and(|item| *item != Item::Directory))
             || items.range(path.clone()..).next().is_some_and(|(next, _)| next.starts_with(&path));
         if !is_chosen || is_taken {
             continue;
         }
         match entry.link.filter(|_| keeps_links) {
             Some(target) => items.extend([(path, Item::Link { target })]),
-            None if entry.is_folder => items.extend(keeps_empty.then_some((path, Item::Folder))),
+            None if entry.is_dir => items.extend(keeps_empty.then_some((path, Item::Directory))),
             None => {
-                items.extend(path.parent().map(|parent| (parent.to_owned(), Item::Folder)));
+                items.extend(path.parent().map(|parent| (parent.to_owned(), Item::Directory)));
                 items.insert(path, Item::File { source: source(&entry.path) });
             }
         }
@@ -184,14 +184,14 @@ fn add(
     Ok(())
 }
 
-/// The paths within `folder` that belong to the `file` states that this state requires.
-pub(super) fn required(host: &Host, args: &Args, folder: &Path) -> Result<Vec<PathBuf>, FunctionError> {
+/// The paths within `dir` that belong to the `file` states that this state requires.
+pub(super) fn required(host: &Host, args: &Args, dir: &Path) -> Result<Vec<PathBuf>, FunctionError> {
     let mut kept = Vec::new();
     let states = args.plumbing("__required__").and_then(Value::as_array).into_iter().flatten();
     for state in states.filter_map(Value::as_object) {
         let state = Args::bind(ANYTHING, &[], state)?;
         let path = absolute(host, &state, "name").ok().map(PathBuf::from);
-        let Some(path) = path.filter(|path| path.starts_with(folder)) else { continue };
+        let Some(path) = path.filter(|path| path.starts_with(dir)) else { continue };
         if state.get("fun").is_some_and(|function| function == "recurse") {
             kept.extend(items(host, &state, &path)?.into_keys());
         } else {

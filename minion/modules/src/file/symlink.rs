@@ -32,12 +32,12 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             Ok(StateResult::new(format!("Set ownership of symlink {name} to {shown}"), changes))
         });
     }
-    let is_folder = found.as_ref().is_some_and(|found| found.is_dir());
+    let is_dir = found.as_ref().is_some_and(|found| found.is_dir());
     let mut backup = None;
     if found.is_some() && link.is_none() {
         backup = paths::backup_place(host, args, &name)?;
-        if backup.is_none() && (is_folder || !(args.flag("force", false)? || args.flag("atomic", false)?)) {
-            let (kind, remedy) = if is_folder { ("Directory", "backupname") } else { ("File", "force or backupname") };
+        if backup.is_none() && (is_dir || !(args.flag("force", false)? || args.flag("atomic", false)?)) {
+            let (kind, remedy) = if is_dir { ("Directory", "backupname") } else { ("File", "force or backupname") };
             return Err(FunctionError::Failed(format!("{kind} exists where the symlink {name} should be: set {remedy}")));
         }
     }

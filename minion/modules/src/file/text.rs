@@ -28,7 +28,7 @@ pub(crate) struct TextFile {
 
 /// Where the copy of the old content goes if the file is named by a link. Salt's states differ in this.
 pub(super) enum Backup {
-    /// Salt moves this copy through the folder for temporary files. If that is on another file system, the copy loses its owner.
+    /// Salt moves this copy through the directory for temporary files. If that is on another file system, the copy loses its owner.
     BesideFile,
     BesideName,
     /// Beside the file, with a link beside the name. This copy belongs to the minion's user.

@@ -21,10 +21,10 @@ pub(super) fn items(host: &Host, git: &Git, words: &[&str]) -> Result<Vec<String
 }
 
 fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
-    let folder = args.filled("repo").map(|_| absolute(host, args, "repo")).transpose()?;
-    folder.as_ref().map(|folder| host.check_parents(folder)).transpose()?;
+    let dir = args.filled("repo").map(|_| absolute(host, args, "repo")).transpose()?;
+    dir.as_ref().map(|dir| host.check_parents(dir)).transpose()?;
     Ok(super::lacking(host, args)?
-        .or(folder.filter(|it| !host.is_folder(it)).map(|it| format!("There is no repository at {it}"))))
+        .or(dir.filter(|it| !host.is_dir(it)).map(|it| format!("There is no repository at {it}"))))
 }
 
 pub(super) fn set(host: &Host, args: &Args) -> Looked {

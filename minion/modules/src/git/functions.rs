@@ -48,7 +48,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("git.init", |host, args| {
         let git = open(host, args)?;
         let init = git.anywhere(&["init"]).args(args.flag("bare", false)?.then_some("--bare"));
-        host.run(&init.args(options(args, "q initial-branch shared")?).arg(&git.folder))?.checked().map(text)
+        host.run(&init.args(options(args, "q initial-branch shared")?).arg(&git.dir))?.checked().map(text)
     }),
     Function::reads("git.is_worktree", |host, args| {
         let file = format!("{}/.git", absolute(host, args, "cwd")?);
@@ -130,9 +130,9 @@ fn run(host: &HostMut, args: &Args, command: &[&str], allowed: &str, arguments: 
 
 fn clone(host: &HostMut, args: &Args) -> Outcomes {
     let git = open(host, args)?;
-    let folder = args.filled_text("name")?.map_or_else(|| git.folder.clone(), |name| format!("{}/{name}", git.folder));
+    let dir = args.filled_text("name")?.map_or_else(|| git.dir.clone(), |name| format!("{}/{name}", git.dir));
     let options = options(args, "bo bare mirror branch origin depth single-branch recursive recurse-submodules")?;
-    host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).path_arg("", folder, Access::ByName))?
+    host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).path_arg("", dir, Access::ByName))?
         .checked()
         .map(done)
 }

@@ -154,14 +154,14 @@ impl Repository {
     /// Whether a clone was killed before it had a place for objects, so that nothing in the target can be lost.
     fn is_barely_begun(&self, host: &Host) -> Result<bool, FunctionError> {
         let own = format!("{}/.git", self.target);
-        let lacks_objects = host.is_folder(&own) && host.symlink_metadata(format!("{own}/objects"))?.is_none();
+        let lacks_objects = host.is_dir(&own) && host.symlink_metadata(format!("{own}/objects"))?.is_none();
         Ok(lacks_objects && host.children(&self.target)?.len() == 1)
     }
 
     /// Whether a clone was killed between its last object and its first file. One that was killed later is the operator's to judge.
     fn lacks_checkout(&self, host: &Host) -> Result<bool, FunctionError> {
         let own = format!("{}/.git", self.target);
-        if !host.is_folder(&own) || host.is_file(format!("{own}/index")) || self.git.commit(host, "HEAD")?.is_none() {
+        if !host.is_dir(&own) || host.is_file(format!("{own}/index")) || self.git.commit(host, "HEAD")?.is_none() {
             return Ok(false);
         }
         if host.children(&self.target)?.len() > 1 && self.args.flag("force_reset", false) != Ok(true) {
@@ -294,7 +294,7 @@ impl Repository {
             move |host| {
                 self.ask_remote(host)?;
                 contents.iter().try_for_each(|path| host.remove(path))?;
-                host.run(&clone.args([&self.url, &self.git.folder]))?.checked()?;
+                host.run(&clone.args([&self.url, &self.git.dir]))?.checked()?;
                 // A new clone has nothing to lose.
                 self.args = self.args.with("force_reset", true);
                 let fresh = Snapshot { commit: None, ..self.snapshot(host)? };

@@ -18,14 +18,14 @@ pub(super) type Refs = BTreeMap<String, String>;
 pub(super) struct Git {
     program: Program,
     /// Where the repository lies on this machine.
-    pub(super) folder: String,
+    pub(super) dir: String,
     /// Copies of the SSH keys that came from the state tree.
     _keys: Vec<TempPath>,
 }
 
 impl Git {
     /// Reads `user`, `identity`, and `https_user` and `https_pass` for the server of `url`.
-    pub(super) fn new(host: &Host, args: &Args, folder: &str, url: &str) -> Result<Self, FunctionError> {
+    pub(super) fn new(host: &Host, args: &Args, dir: &str, url: &str) -> Result<Self, FunctionError> {
         let program = Program::new("git").args(["-c", "core.fsmonitor=false"]).runas(args.filled_text("user")?);
         let mut program =
             program.env("GIT_TERMINAL_PROMPT", "0").env("GIT_OPTIONAL_LOCKS", "0").env("GIT_EDITOR", "true");
@@ -51,15 +51,15 @@ impl Git {
         }
 
         // git turns its paths into absolute ones and opens them by name, so pinning them would not help.
-        let folder = host.followed(folder.as_ref());
+        let dir = host.followed(dir.as_ref());
         let local_remote = Some(url.trim_start_matches("file://")).filter(|path| path.starts_with('/'));
-        program = program.uses([folder.join(".git")], Access::ByName).uses(local_remote, Access::ByName);
-        Ok(Self { program, folder: folder.display().to_string(), _keys: keys })
+        program = program.uses([dir.join(".git")], Access::ByName).uses(local_remote, Access::ByName);
+        Ok(Self { program, dir: dir.display().to_string(), _keys: keys })
     }
 
-    /// The same, but it never takes a repository above its folder for its own.
+    /// The same, but it never takes a repository above its directory for its own.
     pub(super) fn confined(self) -> Self {
-        let above = self.folder.rsplit_once('/').unwrap_or_default().0;
+        let above = self.dir.rsplit_once('/').unwrap_or_default().0;
         Self { program: self.program.env("GIT_CEILING_DIRECTORIES", format!("{above}/")), ..self }
     }
 
@@ -70,7 +70,7 @@ impl Git {
 
     /// A command in the repository.
     pub(super) fn command(&self, words: &[&str]) -> Program {
-        self.anywhere(&[&["-C", &self.folder], words].concat())
+        self.anywhere(&[&["-C", &self.dir], words].concat())
     }
 
     pub(super) fn read(&self, host: &Host, words: &[&str]) -> Result<String, FunctionError> {

@@ -8,7 +8,7 @@
 //! truth. Facts are read when the agent starts and on `saltutil.refresh_grains`, not at rest.
 
 use super::formulas;
-use crate::folder::Folder;
+use crate::dir::Directory;
 use crate::interfaces::interfaces;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
@@ -48,12 +48,12 @@ pub fn host_facts() -> Map {
     facts
 }
 
-/// In the data folder: what the state tree's `_grains` gave at the last run.
+/// In the data directory: what the state tree's `_grains` gave at the last run.
 pub const OF_TREE: &str = "grains-of-tree";
 
 /// The facts of the host, under those that the state tree's `_grains` gave.
-pub fn facts_with_tree(folder: &Folder) -> Map {
-    host_facts().into_iter().chain(folder.map(OF_TREE).unwrap_or_default()).collect()
+pub fn facts_with_tree(dir: &Directory) -> Map {
+    host_facts().into_iter().chain(dir.map(OF_TREE).unwrap_or_default()).collect()
 }
 
 /// The name of this host as the kernel has it.

@@ -71,7 +71,7 @@ fn act(host: &HostMut, args: &Args, compare: Compare) -> Result<(), FunctionErro
 
 fn save(host: &HostMut, args: &Args) -> Result<(), FunctionError> {
     let Some((file, text)) = Filter::new(host, args)?.unsaved()? else { return Ok(()) };
-    host.create_folders(file.with_file_name(""))?;
+    host.create_dirs(file.with_file_name(""))?;
     host.write(file, text, 0o644)
 }
 

@@ -47,7 +47,7 @@ struct Steps {
 impl Steps {
     fn take(self, host: &HostMut) -> Result<(), FunctionError> {
         if let Some((path, owner)) = self.mount_point {
-            host.create_folders_with(path.as_ref(), owner.permissions(host)?)?;
+            host.create_dirs_with(path.as_ref(), owner.permissions(host)?)?;
         }
         self.programs.iter().try_for_each(|program| host.execute(program))?;
         self.fstab.map_or(Ok(()), |(path, text)| host.write(path, text, 0o644))

@@ -72,7 +72,7 @@ fn install(host: &HostMut, args: &Args) -> Outcomes {
 }
 
 pub(super) fn uninstall(host: &HostMut, names: &[String], args: &Args) -> Result<Ran, FunctionError> {
-    let (files, _folder) = requirements::files(host, args)?;
+    let (files, _dir) = requirements::files(host, args)?;
     let options = args.options(&[("log", "--log"), ("timeout", "--timeout")])?;
     host.run(&Pip::of(host, args)?.command("uninstall --yes").args(options).args(files).arg("--").args(names))
 }

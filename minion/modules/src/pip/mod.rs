@@ -33,7 +33,7 @@ const PATHS: &str =
 #[derive(Clone)]
 struct Pip {
     program: Program,
-    /// The folder that it installs into, instead of the environment.
+    /// The directory that it installs into, instead of the environment.
     target: Option<String>,
 }
 
@@ -43,7 +43,7 @@ impl Pip {
         let mut program = match bin_env {
             None => host.tool("python3 -m pip"),
             Some(path) => {
-                let file = path.rsplit('/').next().filter(|_| !host.is_folder(&path)).unwrap_or_default();
+                let file = path.rsplit('/').next().filter(|_| !host.is_dir(&path)).unwrap_or_default();
                 match file.trim_end_matches(|c: char| c.is_ascii_digit() || ".-".contains(c)) {
                     "pip" => Program::new(path),
                     "python" | "pypy" => Program::new(path).args(["-m", "pip"]),
@@ -87,7 +87,7 @@ impl Pip {
     }
 
     fn installed(&self, host: &Host) -> Result<Packages, FunctionError> {
-        let list = self.command("list --format=json").args(self.target.iter().map(|folder| format!("--path={folder}")));
+        let list = self.command("list --format=json").args(self.target.iter().map(|dir| format!("--path={dir}")));
         Ok(packages(&parse(&host.output(&list)?)?, "/name", "/version"))
     }
 }

@@ -109,7 +109,7 @@ impl Request {
         Ok(Some(beyond(&planned, &if is_forced { Packages::new() } else { installed })))
     }
 
-    /// The command, and the folder that has to last while it runs.
+    /// The command, and the directory that has to last while it runs.
     pub(super) fn install_command(&self, host: &Host) -> Result<(Program, TempDir), FunctionError> {
         self.program(host, self.pip.command("install").args(self.args.options(&[("log", "--log")])?))
     }
@@ -123,8 +123,8 @@ impl Request {
     }
 
     fn program(&self, host: &Host, command: Program) -> Result<(Program, TempDir), FunctionError> {
-        let (files, folder) = files(host, &self.args)?;
-        Ok((command.args(&self.options).args(files).arg("--").args(&self.specifiers), folder))
+        let (files, dir) = files(host, &self.args)?;
+        Ok((command.args(&self.options).args(files).arg("--").args(&self.specifiers), dir))
     }
 }
 
@@ -144,39 +144,39 @@ pub(super) fn specifiers(args: &Args, parameter: &str) -> Result<Vec<String>, Ar
     Ok(specifiers)
 }
 
-/// The options for `requirements`. Files of the tree are copied, with those that they name, into a folder that only `user` can read.
+/// The options for `requirements`. Files of the tree are copied, with those that they name, into a directory that only `user` can read.
 pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), FunctionError> {
     let failed = cannot("write to", std::env::temp_dir());
     let private = Permissions::from_mode(0o700);
-    let folder = tempfile::Builder::new().permissions(private).tempdir().map_err(&failed)?;
+    let dir = tempfile::Builder::new().permissions(private).tempdir().map_err(&failed)?;
     let mut options = Vec::new();
     for url in args.items("requirements")? {
         let path = match url.strip_prefix("salt://") {
             Some(path) => {
                 let (path, saltenv) = path.split_once("?saltenv=").unwrap_or((path, args.saltenv()));
-                copy(host, path, saltenv, folder.path())?
+                copy(host, path, saltenv, dir.path())?
             }
             None => url.into(),
         };
         options.push(format!("--requirement={}", path.display()));
     }
     let owner = args.filled_line("user")?.and_then(|user| host.uid(&user));
-    std::os::unix::fs::chown(&folder, owner, None).map_err(&failed)?;
-    Ok((options, folder))
+    std::os::unix::fs::chown(&dir, owner, None).map_err(&failed)?;
+    Ok((options, dir))
 }
 
-fn copy(host: &Host, first: &str, saltenv: &str, folder: &Path) -> Result<PathBuf, FunctionError> {
+fn copy(host: &Host, first: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, FunctionError> {
     let first = beside(Path::new(""), first);
     let mut open = vec![first.clone()];
     for _ in 0..INCLUDES_MAX {
         let Some(path) = open.pop() else { break };
         let (content, copy) =
-            (host.fetch(&format!("salt://{}", path.display()), saltenv)?.bytes()?, folder.join(&path));
+            (host.fetch(&format!("salt://{}", path.display()), saltenv)?.bytes()?, dir.join(&path));
         let write = || {
-            std::fs::create_dir_all(copy.parent().unwrap_or(folder))?;
+            std::fs::create_dir_all(copy.parent().unwrap_or(dir))?;
             std::fs::write(&copy, &content)?;
             // The agent's umask may be stricter than `user` can bear.
-            let mut inside = copy.ancestors().take_while(|path| *path != folder);
+            let mut inside = copy.ancestors().take_while(|path| *path != dir);
             inside.try_for_each(|path| std::fs::set_permissions(path, Permissions::from_mode(0o755)))
         };
         write().map_err(cannot("write", &copy))?;
@@ -190,10 +190,10 @@ fn copy(host: &Host, first: &str, saltenv: &str, folder: &Path) -> Result<PathBu
             );
         }
     }
-    Ok(folder.join(first))
+    Ok(dir.join(first))
 }
 
-/// Where `name` leads from the folder of `file`, never above the top of the tree.
+/// Where `name` leads from the directory of `file`, never above the top of the tree.
 fn beside(file: &Path, name: &str) -> PathBuf {
     let mut path = file.parent().unwrap_or(file).to_owned();
     for part in name.split('/') {

@@ -58,7 +58,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
     if foreseen.is_some() { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
 }
 
-fn creation(host: &Host, folder: &str, clears: bool, args: &Args) -> Result<Program, FunctionError> {
+fn creation(host: &Host, dir: &str, clears: bool, args: &Args) -> Result<Program, FunctionError> {
     let virtualenv = match args.filled_line("venv_bin")? {
         Some(named) => (!matches!(named.as_str(), "venv" | "pyvenv")).then(|| Program::new(named)),
         None => host.has_tool("virtualenv").then(|| host.tool("virtualenv")),
@@ -73,7 +73,7 @@ fn creation(host: &Host, folder: &str, clears: bool, args: &Args) -> Result<Prog
         .args(args.switches(&[("system_site_packages", "--system-site-packages")])?)
         .args(args.options(&[("prompt", "--prompt")])?)
         .args(clears.then_some("--clear"))
-        .path_arg("", folder, Access::Execute)
+        .path_arg("", dir, Access::Execute)
         .uses(args.filled_line("python")?.filter(|python| python.contains('/')), Access::Execute)
         .uses(args.texts("extra_search_dir")?, Access::Execute)
         .runas(args.filled_line("user")?))

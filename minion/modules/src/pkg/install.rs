@@ -129,12 +129,12 @@ fn fetch<'a>(
     Ok(&files[url])
 }
 
-/// What the package manager is asked for. A file gets a name in `folder` that ends as it has to.
+/// What the package manager is asked for. A file gets a name in `dir` that ends as it has to.
 fn item(
     host: &Host,
     package: &Wanted,
     files: &mut BTreeMap<String, Fetched>,
-    folder: &Path,
+    dir: &Path,
     args: &Args,
 ) -> Result<Item, FunctionError> {
     let (provider, name) = (provider(host)?, &package.name);
@@ -154,7 +154,7 @@ fn item(
             Ok(Item::Version(name.clone(), best.ok_or_else(none)?.clone()))
         }
         Version::File(url) => {
-            let copy = folder.join(format!("{name}{}", provider.suffix()));
+            let copy = dir.join(format!("{name}{}", provider.suffix()));
             let mut package = fetch(host, url, files, args)?.open()?;
             let copied = std::fs::File::create(&copy).and_then(|mut file| std::io::copy(&mut package, &mut file));
             copied.map_err(cannot("write", &copy))?;

@@ -28,7 +28,7 @@ impl Psql {
     pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let setting = |name| host.tree().option(name).map(|value| value.as_ref().map(python::text));
         let program = match setting("postgres.bins_dir")?.filter(|_| !host.has_tool("psql")) {
-            Some(folder) => Program::new(host.path(format!("{folder}/psql")).to_string_lossy()),
+            Some(dir) => Program::new(host.path(format!("{dir}/psql")).to_string_lossy()),
             None => host.tool("psql"),
         };
         let mut program = program.args(OPTIONS.split(' ')).env("PGCLIENTENCODING", "UTF8");

@@ -106,7 +106,7 @@ fn answering_host() -> Sandbox {
 /// Says whether the look has understood the answers, between which stand lines of `--`.
 fn look(sandbox: &Sandbox, state: &str, arguments: &Value, answers: &[u8]) -> bool {
     let host = HostMut::new(context(), sandbox.real(""), Rc::new(NoTree));
-    host.remove("/answers").and_then(|()| host.create_folders("/answers")).expect("emptied");
+    host.remove("/answers").and_then(|()| host.create_dirs("/answers")).expect("emptied");
     std::fs::write(sandbox.real("/turn"), "0\n").expect("written");
     for (turn, answer) in String::from_utf8_lossy(answers).split("\n--\n").enumerate() {
         std::fs::write(sandbox.real(&format!("/answers/{turn}")), answer).expect("written");

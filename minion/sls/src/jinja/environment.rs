@@ -85,9 +85,9 @@ pub(super) fn file_of(name: &str) -> String {
 
 /// The variables that tell a template where it stands.
 pub(super) fn own_place(path: &str) -> [(&'static str, String); 3] {
-    let folder = path.rsplit_once('/').map(|(folder, _)| folder);
-    let dots = folder.unwrap_or_default().replace('/', ".");
-    [("tplfile", path.into()), ("tpldir", folder.unwrap_or(".").into()), ("tpldot", dots)]
+    let dir = path.rsplit_once('/').map(|(dir, _)| dir);
+    let dots = dir.unwrap_or_default().replace('/', ".");
+    [("tplfile", path.into()), ("tpldir", dir.unwrap_or(".").into()), ("tpldot", dots)]
 }
 
 /// What goes before a template that is imported without context. minijinja always shows it the importer's variables, so each

@@ -285,9 +285,9 @@ impl Renderer {
         let mut names = self.names(environment, &self.0.pillar_of_sls);
         names.extend([("sls".into(), sls.into()), ("proxy".into(), map_of::<&str>([]))]);
         if !path.is_empty() {
-            let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+            let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
             let spellings = [("slspath", "/"), ("slsdotpath", "."), ("slscolonpath", ":"), ("sls_path", "_")];
-            names.extend(spellings.map(|(name, sign)| (name.into(), folder.replace('/', sign).into())));
+            names.extend(spellings.map(|(name, sign)| (name.into(), dir.replace('/', sign).into())));
             names.extend(environment::own_place(path).map(|(name, value)| (name.into(), value.into())));
         }
         names.extend(pairs(given));

@@ -83,11 +83,11 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     if let Some(text) = &keys.ca_fingerprint {
         config.ca_fingerprint = Some(text.trim().parse().map_err(|error| refuse("ca_fingerprint", &error))?);
     }
-    if let Some(folder) = keys.data_dir {
-        if !Path::new(&folder).is_absolute() {
-            return Err(refuse("data_dir", &format!("{folder:?} is not an absolute path")));
+    if let Some(dir) = keys.data_dir {
+        if !Path::new(&dir).is_absolute() {
+            return Err(refuse("data_dir", &format!("{dir:?} is not an absolute path")));
         }
-        config.data_dir = folder.into();
+        config.data_dir = dir.into();
     }
     if let Some(functions) = keys.mine_functions {
         config.mine_functions = mine_functions(functions).map_err(|cause| refuse("mine_functions", &cause))?;
@@ -222,8 +222,8 @@ mod tests {
     use serde_json::json;
 
     fn loaded(yaml: &str, environment: &[(&str, &str)]) -> Result<Config, ConfigError> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("minion.yaml");
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("minion.yaml");
         std::fs::write(&path, yaml).expect("written");
         let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         load(Flags { config: Some(path), keys: MinionKeys::default() }, environment, "Web 1.Example")
@@ -236,12 +236,12 @@ mod tests {
 
     #[test]
     fn later_layers_win() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("minion.yaml");
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("minion.yaml");
         std::fs::write(&path, "id: a\nmaster: [m1, 'm2:7']\ngrains: {role: web, dc: x}\nlog_level: debug\n")
             .expect("written");
-        std::fs::create_dir(folder.path().join("minion.d")).expect("made");
-        std::fs::write(folder.path().join("minion.d/10.yaml"), "id: b\ngrains: {dc: y}\n").expect("written");
+        std::fs::create_dir(dir.path().join("minion.d")).expect("made");
+        std::fs::write(dir.path().join("minion.d/10.yaml"), "id: b\ngrains: {dc: y}\n").expect("written");
         let environment = [("SALTERN_MINION_LOG_LEVEL".to_owned(), "warn".to_owned())].into_iter();
         let keys = MinionKeys { id: Some("c".into()), ..MinionKeys::default() };
         let config = load(Flags { config: Some(path), keys }, environment, "h").expect("valid");

@@ -8,7 +8,7 @@ use saltern_sls::{BASE, Place, Renderer, pillar};
 use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unreached};
 use std::io;
 
-/// Folders of Python for Salt's daemons, which Saltern does not load.
+/// Directories of Python for Salt's daemons, which Saltern does not load.
 const UNLOADED: [&str; 10] = [
     "_auth",
     "_beacons",
@@ -62,8 +62,8 @@ fn python(tree: &str, place: &Place, findings: &mut Findings) {
         "_pillar" | "_tops" => {
             findings.add(Bridge, tree, place, "a module for masters: copy it into their extension_modules")
         }
-        folder if OwnPython::FOLDERS.contains(&folder) => findings.add(Bridge, tree, place, "a module in Python"),
-        folder if UNLOADED.contains(&folder) => findings.add(Refused, tree, place, format!("{folder} are not loaded")),
+        dir if OwnPython::DIRS.contains(&dir) => findings.add(Bridge, tree, place, "a module in Python"),
+        dir if UNLOADED.contains(&dir) => findings.add(Refused, tree, place, format!("{dir} are not loaded")),
         _ => {}
     }
 }

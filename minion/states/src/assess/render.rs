@@ -135,7 +135,7 @@ fn wanted(subject: &Subject<'_>, renderer: &Renderer, findings: &mut Findings) -
     let (here, elsewhere): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|one| one.environment == subject.environment.unwrap_or(BASE));
     for Wanted { environment, place, .. } in elsewhere {
-        let message = format!("the environment '{environment}': assess the folders of each one with --saltenv");
+        let message = format!("the environment '{environment}': assess the directories of each one with --saltenv");
         findings.add(Unknown, FILES, &place, message);
     }
     Ok(here)

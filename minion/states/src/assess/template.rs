@@ -33,9 +33,9 @@ impl<'a> FileTemplate<'a> {
             let (path, environment) = url.split_once("?saltenv=").unwrap_or((url, usual));
             let mut paths = vec![path.trim_matches('/').to_owned()];
             if state.function == "recurse" {
-                let folder = format!("{}/", paths[0]);
+                let dir = format!("{}/", paths[0]);
                 paths = tree.list(environment)?;
-                paths.retain(|path| path.starts_with(&folder) && !path.ends_with('/'));
+                paths.retain(|path| path.starts_with(&dir) && !path.ends_with('/'));
             }
             for path in paths {
                 let source = read(tree, environment, &path)?;
@@ -84,14 +84,14 @@ impl<'a> FileTemplate<'a> {
     }
 }
 
-/// The files that an import in `file` may mean: `tplroot ~ '/map.jinja'` is in one of the folders above.
+/// The files that an import in `file` may mean: `tplroot ~ '/map.jinja'` is in one of the directories above.
 fn meanings(file: &str, written: &str) -> Vec<String> {
     let written = written.trim_start_matches("salt://");
     let rest = written.trim_start_matches(['.', '/']);
     if rest == written {
         return vec![written.into()];
     }
-    Path::new(file).ancestors().skip(1).map(|folder| folder.join(rest).to_string_lossy().into_owned()).collect()
+    Path::new(file).ancestors().skip(1).map(|dir| dir.join(rest).to_string_lossy().into_owned()).collect()
 }
 
 /// A file of the tree, if it is text.

@@ -1,7 +1,7 @@
 //! Objects on the minion's disk, one file each, named by id.
 //!
 //! **Invariants.** Nothing is synced and nothing is trusted: a call hashes each object before its first use, and fetches a damaged
-//! one again. Calls share a lock on the folder, and only a call that is alone removes objects, so none vanishes under a run.
+//! one again. Calls share a lock on the directory, and only a call that is alone removes objects, so none vanishes under a run.
 //!
 //! **Caveat.** The bound holds between calls. A run that needs more gets more.
 
@@ -19,31 +19,31 @@ use std::sync::OnceLock;
 const BLOCK_BYTES: u64 = 4096;
 
 pub(super) struct Cache {
-    folder: PathBuf,
+    dir: PathBuf,
     bytes_max: u64,
-    /// The folder, locked from the first use on.
+    /// The directory, locked from the first use on.
     in_use: OnceLock<File>,
     checked: Mutex<BTreeSet<ObjectId>>,
 }
 
 impl Cache {
-    pub(super) fn new(folder: PathBuf, bytes_max: u64) -> Self {
-        Self { folder, bytes_max, in_use: OnceLock::new(), checked: Mutex::default() }
+    pub(super) fn new(dir: PathBuf, bytes_max: u64) -> Self {
+        Self { dir, bytes_max, in_use: OnceLock::new(), checked: Mutex::default() }
     }
 
     /// Keeps other calls from removing objects. Comes before any other use.
     pub(super) fn open(&self) -> io::Result<()> {
         if self.in_use.get().is_none() {
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
-            let folder = File::open(&self.folder)?;
-            folder.lock_shared()?;
-            self.in_use.get_or_init(|| folder);
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+            let dir = File::open(&self.dir)?;
+            dir.lock_shared()?;
+            self.in_use.get_or_init(|| dir);
         }
         Ok(())
     }
 
     pub(super) fn path(&self, id: ObjectId) -> PathBuf {
-        self.folder.join(id.to_string())
+        self.dir.join(id.to_string())
     }
 
     /// Whether the object is there and sound.
@@ -89,13 +89,13 @@ impl Cache {
 
     /// A file that stands until the next trim: the call that added objects may be killed, or not be alone at its end.
     fn grown_marker(&self) -> PathBuf {
-        self.folder.with_extension("grown")
+        self.dir.with_extension("grown")
     }
 
     /// Removes what was not used for longest, until the rest fits.
     fn trim(&self) -> io::Result<()> {
         let mut objects = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let found = entry.metadata()?;
             objects.push(((found.mtime(), found.mtime_nsec()), found.len().max(BLOCK_BYTES), entry.path()));
@@ -114,11 +114,11 @@ impl Cache {
 
 impl Drop for Cache {
     fn drop(&mut self) {
-        if self.in_use.get().is_some_and(|folder| folder.try_lock().is_ok())
+        if self.in_use.get().is_some_and(|dir| dir.try_lock().is_ok())
             && self.grown_marker().exists()
             && let Err(error) = self.trim()
         {
-            tracing::warn!(%error, "{} cannot be cleaned up", self.folder.display());
+            tracing::warn!(%error, "{} cannot be cleaned up", self.dir.display());
         }
     }
 }

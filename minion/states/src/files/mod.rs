@@ -1,12 +1,12 @@
 //! The masters' state tree as one call sees it: one revision of each environment, fetched as far as it is read.
 //!
 //! ```text
-//!   path ── revision: commit ─▶ folder ─▶ … ─▶ id ── cache has it? ──▶ a file of this host
+//!   path ── revision: commit ─▶ directory ─▶ … ─▶ id ── cache has it? ──▶ a file of this host
 //!                                                        └─ no: transfer, from the master of the moment
 //! ```
 //!
 //! **Invariants.** The revisions never change during a call (P11). Each object is checked against the id that its parent names, up
-//! to the commit in the signed job. What is cached costs no message. A file is absent only if its folder says so: a master that
+//! to the commit in the signed job. What is cached costs no message. A file is absent only if its directory says so: a master that
 //! does not answer is an error (P16).
 
 mod cache;
@@ -77,9 +77,9 @@ impl Remote {
         self.revision(environment)?.map_or(Ok(None), |revision| revision.file(path))
     }
 
-    /// Everything below a folder; `None` if there is no such folder.
-    pub fn entries(&self, environment: &str, folder: &str) -> io::Result<Option<Vec<TreeEntry>>> {
-        self.revision(environment)?.map_or(Ok(None), |revision| revision.entries(folder))
+    /// Everything below a directory; `None` if there is no such directory.
+    pub fn entries(&self, environment: &str, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
+        self.revision(environment)?.map_or(Ok(None), |revision| revision.entries(dir))
     }
 }
 
@@ -98,7 +98,7 @@ impl saltern_sls::Tree for Remote {
 
     fn list(&self, environment: &str) -> io::Result<Vec<String>> {
         let entries = self.entries(environment, "")?.into_iter().flatten();
-        Ok(entries.map(|entry| if entry.is_folder { entry.path + "/" } else { entry.path }).collect())
+        Ok(entries.map(|entry| if entry.is_dir { entry.path + "/" } else { entry.path }).collect())
     }
 }
 

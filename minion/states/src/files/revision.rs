@@ -1,4 +1,4 @@
-//! One revision of one environment: paths are looked up folder by folder, and each folder is read once.
+//! One revision of one environment: paths are looked up directory by directory, and each directory is read once.
 
 use super::cache::Cache;
 use super::transfer::{Transfer, Wanted};
@@ -23,24 +23,24 @@ pub struct Revision {
     window: Mutex<Window>,
     root: OnceLock<Root>,
     modes: OnceLock<Modes>,
-    folders: Mutex<BTreeMap<ObjectId, Arc<Tree>>>,
+    dirs: Mutex<BTreeMap<ObjectId, Arc<Tree>>>,
     /// Why a transfer failed. Later ones fail at once: each would wait for the masters as long again.
     pub(super) failure: OnceLock<String>,
 }
 
 impl Revision {
     pub(super) fn new(commit: ObjectId, masters: Arc<dyn Masters>, cache: Arc<Cache>) -> Self {
-        let (root, modes, folders, failure) = Default::default();
-        Self { commit, masters, cache, window: Mutex::default(), root, modes, folders, failure }
+        let (root, modes, dirs, failure) = Default::default();
+        Self { commit, masters, cache, window: Mutex::default(), root, modes, dirs, failure }
     }
 
     /// What is at `path`. A path that leads out of the tree finds nothing.
     pub fn entry(&self, path: &str) -> io::Result<Option<Entry>> {
         let Ok(names) = split_path(path) else { return Ok(None) };
-        let mut found = Some(Entry { kind: EntryKind::Folder, id: self.root()?.files });
+        let mut found = Some(Entry { kind: EntryKind::Directory, id: self.root()?.files });
         for (depth, name) in names.iter().enumerate() {
-            let Some(Entry { kind: EntryKind::Folder, id }) = found else { return Ok(None) };
-            found = self.folder(&names[..depth].join("/"), id)?.entries.get(*name).copied();
+            let Some(Entry { kind: EntryKind::Directory, id }) = found else { return Ok(None) };
+            found = self.dir(&names[..depth].join("/"), id)?.entries.get(*name).copied();
         }
         Ok(found)
     }
@@ -71,17 +71,17 @@ impl Revision {
         Ok(files)
     }
 
-    /// Everything below a folder, sorted. The folders of one depth are fetched together.
-    pub fn entries(&self, folder: &str) -> io::Result<Option<Vec<TreeEntry>>> {
-        let Some(top) = self.entry(folder)?.filter(|entry| entry.kind == EntryKind::Folder) else { return Ok(None) };
+    /// Everything below a directory, sorted. The directories of one depth are fetched together.
+    pub fn entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
+        let Some(top) = self.entry(dir)?.filter(|entry| entry.kind == EntryKind::Directory) else { return Ok(None) };
         let (mut entries, mut level) = (Vec::new(), vec![(String::new(), top)]);
         while !level.is_empty() {
-            self.fetch(level.iter().map(|(prefix, entry)| wanted(&format!("{folder}/{prefix}"), *entry)).collect())?;
+            self.fetch(level.iter().map(|(prefix, entry)| wanted(&format!("{dir}/{prefix}"), *entry)).collect())?;
             for (prefix, parent) in std::mem::take(&mut level) {
-                for (name, entry) in &self.folder(&format!("{folder}/{prefix}"), parent.id)?.entries {
-                    let (path, is_folder) = (format!("{prefix}{name}"), entry.kind == EntryKind::Folder);
-                    level.extend(is_folder.then(|| (format!("{path}/"), *entry)));
-                    entries.push(TreeEntry { path, is_folder, link: None });
+                for (name, entry) in &self.dir(&format!("{dir}/{prefix}"), parent.id)?.entries {
+                    let (path, is_dir) = (format!("{prefix}{name}"), entry.kind == EntryKind::Directory);
+                    level.extend(is_dir.then(|| (format!("{path}/"), *entry)));
+                    entries.push(TreeEntry { path, is_dir, link: None });
                 }
             }
         }
@@ -114,13 +114,13 @@ impl Revision {
         Ok(*self.root.get_or_init(|| root))
     }
 
-    fn folder(&self, path: &str, id: ObjectId) -> io::Result<Arc<Tree>> {
-        if let Some(folder) = self.folders.lock().get(&id) {
-            return Ok(folder.clone());
+    fn dir(&self, path: &str, id: ObjectId) -> io::Result<Arc<Tree>> {
+        if let Some(dir) = self.dirs.lock().get(&id) {
+            return Ok(dir.clone());
         }
-        let folder = Arc::new(self.parse(ObjectName::Path(path.into()), ObjectKind::Tree, id, Tree::parse)?);
-        self.folders.lock().insert(id, folder.clone());
-        Ok(folder)
+        let dir = Arc::new(self.parse(ObjectName::Path(path.into()), ObjectKind::Tree, id, Tree::parse)?);
+        self.dirs.lock().insert(id, dir.clone());
+        Ok(dir)
     }
 
     fn parse<T>(

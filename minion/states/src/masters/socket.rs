@@ -1,4 +1,4 @@
-//! The agent's unix socket in the data folder: one call a connection, each direction ended by closing it.
+//! The agent's unix socket in the data directory: one call a connection, each direction ended by closing it.
 //!
 //! **It refuses** other users than the agent's own and root: the pillar passes here.
 
@@ -30,7 +30,7 @@ const CONNECTIONS_MAX: usize = 64;
 /// Longest call, in bytes: it has to fit a session message with its envelope.
 const CALL_BYTES_MAX: u64 = SESSION_MESSAGE_BYTES_MAX as u64 / 2;
 
-/// The masters of the agent that runs in a data folder.
+/// The masters of the agent that runs in a data directory.
 pub struct Socket {
     data_dir: PathBuf,
     patience: Duration,
@@ -92,13 +92,13 @@ fn read(mut stream: UnixStream) -> io::Result<Response> {
     decode(&bytes).map_err(io::Error::other)
 }
 
-/// The address of a socket has at most 107 bytes, and the path of a data folder may have more.
+/// The address of a socket has at most 107 bytes, and the path of a data directory may have more.
 fn with_address<T>(data_dir: &Path, open: impl FnOnce(String) -> io::Result<T>) -> io::Result<T> {
-    let folder = File::open(data_dir)?;
-    open(format!("/proc/self/fd/{}/{FILE}", folder.as_raw_fd()))
+    let dir = File::open(data_dir)?;
+    open(format!("/proc/self/fd/{}/{FILE}", dir.as_raw_fd()))
 }
 
-/// Relays the calls that come to the socket of `data_dir`, until the future is dropped. The caller holds the folder's lock.
+/// Relays the calls that come to the socket of `data_dir`, until the future is dropped. The caller holds the directory's lock.
 pub async fn serve(data_dir: &Path, relay: Relay) {
     let listener = loop {
         let _ = fs::remove_file(data_dir.join(FILE));

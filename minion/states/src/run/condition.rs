@@ -1,7 +1,7 @@
 //! The commands of `onlyif`, `unless` and `check_cmd`.
 //!
 //! Starting a shell costs more than all the rest of a state, so the commonest forms are answered without one. That is done only
-//! where the answer is certain: plain words, absolute paths, no other user, folder or environment.
+//! where the answer is certain: plain words, absolute paths, no other user, directory or environment.
 
 use saltern_modules::{self as modules, FunctionError, Host, HostMut, Invocation};
 use saltern_wire::Map;
@@ -9,7 +9,7 @@ use saltern_wire::Map;
 /// Largest file that is searched here instead of by `grep`, in bytes.
 const SEARCHED_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether `line` succeeds; `None` if it could not be started, for want of its folder or user.
+/// Whether `line` succeeds; `None` if it could not be started, for want of its directory or user.
 pub(super) fn succeeds(
     host: &HostMut,
     secrets: &saltern_sls::secrets::Secrets,
@@ -22,7 +22,7 @@ pub(super) fn succeeds(
     {
         return Ok(Some(answer));
     }
-    if options.get("cwd").and_then(|folder| folder.as_str()).is_some_and(|folder| !host.is_folder(folder)) {
+    if options.get("cwd").and_then(|dir| dir.as_str()).is_some_and(|dir| !host.is_dir(dir)) {
         return Ok(None);
     }
     if let Some(shell) = host.grain("shell") {

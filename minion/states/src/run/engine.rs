@@ -36,9 +36,9 @@ thread_local! {
 /// Where a call runs, and whom it can ask.
 #[derive(Clone)]
 pub struct Site {
-    /// The minion's data folder.
+    /// The minion's data directory.
     pub data_dir: PathBuf,
-    /// The folder that stands for `/`.
+    /// The directory that stands for `/`.
     pub root: PathBuf,
     /// The way to agent and masters. Without one, files and pillar come from this host.
     pub masters: Option<Arc<dyn Masters>>,
@@ -112,8 +112,8 @@ impl Engine {
         let remote =
             remote.map(|masters| Arc::new(Remote::new(masters, revisions, &data_dir, settings.cache_bytes_max)));
         let by_environment = |roots: &[(String, Vec<PathBuf>)]| -> Value {
-            let paths = |folders: &[PathBuf]| folders.iter().map(|folder| folder.to_string_lossy()).collect::<Value>();
-            roots.iter().map(|(name, folders)| (name.clone(), paths(folders))).collect()
+            let paths = |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
+            roots.iter().map(|(name, dirs)| (name.clone(), paths(dirs))).collect()
         };
         let defaults = json!({
             "id": context.id, "file_client": if remote.is_some() { "remote" } else { "local" },
@@ -275,10 +275,10 @@ impl modules::Tree for Sources {
         remote.revision(saltenv).map_err(failed)?.map_or(Ok(None), |revision| revision.mode(path).map_err(failed))
     }
 
-    fn list(&self, saltenv: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
+    fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
         match &self.remote {
-            Some(remote) => remote.entries(saltenv, folder).map_err(failed),
-            None => self.roots.entries(saltenv, folder).map_err(failed),
+            Some(remote) => remote.entries(saltenv, dir).map_err(failed),
+            None => self.roots.entries(saltenv, dir).map_err(failed),
         }
     }
 

@@ -1,4 +1,4 @@
-//! One run at a time: a lock on a file of the data folder, whose first line says who runs and how far the run has come.
+//! One run at a time: a lock on a file of the data directory, whose first line says who runs and how far the run has come.
 //!
 //! **Invariants.** The kernel frees the lock with its process, so a killed run blocks no later one. The line is for people: a
 //! disk that does not take it stops nothing.
@@ -76,9 +76,9 @@ struct Ticket {
 
 impl Ticket {
     fn draw(data_dir: &Path, jid: JobId) -> io::Result<Self> {
-        let folder = data_dir.join("states.queue");
-        std::fs::create_dir_all(&folder)?;
-        let path = folder.join(jid.to_string());
+        let dir = data_dir.join("states.queue");
+        std::fs::create_dir_all(&dir)?;
+        let path = dir.join(jid.to_string());
         let file = File::create(&path)?;
         file.lock()?;
         Ok(Self { path, _file: file })
@@ -118,9 +118,9 @@ mod tests {
 
     #[test]
     fn jobs_wait_for_earlier_ones_that_live() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let draw =
-            |last: u8| Ticket::draw(folder.path(), format!("2026010100000000000{last}").parse().unwrap()).unwrap();
+            |last: u8| Ticket::draw(dir.path(), format!("2026010100000000000{last}").parse().unwrap()).unwrap();
         let (later, earlier) = (draw(3), draw(2));
         File::create(later.path.with_file_name("20260101000000000001")).unwrap();
         assert!(earlier.is_first() && !later.is_first());

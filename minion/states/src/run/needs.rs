@@ -1,4 +1,4 @@
-//! Which files of the masters one state needs, as far as its arguments say. Only folders are fetched to find that out.
+//! Which files of the masters one state needs, as far as its arguments say. Only directories are fetched to find that out.
 
 use super::check::arguments_for;
 use crate::files::Remote;
@@ -160,7 +160,7 @@ impl<'a> Needs<'a> {
         self.function.is_some_and(|function| function.takes(parameter))
     }
 
-    /// A function that is not built in may want a file or a folder.
+    /// A function that is not built in may want a file or a directory.
     fn exists(&self, file: &TreeFile) -> io::Result<bool> {
         let Some(revision) = self.remote.revision(&file.environment)? else { return Ok(false) };
         let entry = revision.entry(&file.path)?;

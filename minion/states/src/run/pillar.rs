@@ -40,7 +40,7 @@ impl Sources {
         Ok(Rc::clone(self.received.borrow_mut().insert(Rc::new(pillar))))
     }
 
-    /// Call it between a template and whatever uses its result: other jobs and the mine go by the data folder.
+    /// Call it between a template and whatever uses its result: other jobs and the mine go by the data directory.
     pub(super) fn keep_secrets(&self) -> Result<(), FunctionError> {
         self.secrets.keep_new().map_err(failed)
     }

@@ -1,9 +1,9 @@
-//! A tree in folders of this host: `file_roots` or `pillar_roots`.
+//! A tree in directories of this host: `file_roots` or `pillar_roots`.
 //!
-//! **Invariants.** The first folder that has a file wins. No path leads out of the folders by `..`; links are followed as far as
+//! **Invariants.** The first directory that has a file wins. No path leads out of the directories by `..`; links are followed as far as
 //! [`saltern_repository::boundary`] allows. What cannot be read is an error, not an absence.
 
-use crate::settings::{Folders, StateSettings};
+use crate::settings::{Directories, StateSettings};
 use saltern_modules::TreeEntry;
 use saltern_repository::boundary::{Boundary, Links};
 use std::collections::BTreeMap;
@@ -13,13 +13,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 pub(super) struct Roots {
-    folders: Folders,
+    dirs: Directories,
     links: Links,
 }
 
-/// A path in one of the folders.
+/// A path in one of the directories.
 struct Place<'a> {
-    folder: &'a Path,
+    dir: &'a Path,
     boundary: Boundary<'a>,
     inside: PathBuf,
 }
@@ -35,21 +35,21 @@ impl Roots {
         Self::new(&settings.pillar_roots, &settings.pillar_link_targets, "pillar_link_targets")
     }
 
-    fn new(folders: &Folders, targets: &[PathBuf], option: &'static str) -> Self {
-        let roots = folders.iter().flat_map(|(_, folders)| folders).cloned().collect();
-        Self { folders: folders.clone(), links: Links { roots, targets: targets.to_vec(), option } }
+    fn new(dirs: &Directories, targets: &[PathBuf], option: &'static str) -> Self {
+        let roots = dirs.iter().flat_map(|(_, dirs)| dirs).cloned().collect();
+        Self { dirs: dirs.clone(), links: Links { roots, targets: targets.to_vec(), option } }
     }
 
     /// Where a file of the tree lies.
     pub(super) fn file(&self, environment: &str, path: &str) -> io::Result<Option<PathBuf>> {
         let place = self.places(environment, path, Metadata::is_file).next().transpose()?;
-        Ok(place.map(|place| place.folder.join(place.inside)))
+        Ok(place.map(|place| place.dir.join(place.inside)))
     }
 
-    /// Everything below a folder of the tree; `None` if no root has that folder.
-    pub(super) fn entries(&self, environment: &str, folder: &str) -> io::Result<Option<Vec<TreeEntry>>> {
+    /// Everything below a directory of the tree; `None` if no root has that directory.
+    pub(super) fn entries(&self, environment: &str, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
         let mut entries = None;
-        for place in self.places(environment, folder, Metadata::is_dir) {
+        for place in self.places(environment, dir, Metadata::is_dir) {
             let place = place?;
             let above = Vec::from_iter(place.directory_at(&place.inside)?);
             place.walk(&place.inside, "", &above, entries.get_or_insert_default())?;
@@ -57,7 +57,7 @@ impl Roots {
         Ok(entries.map(|entries| entries.into_values().collect()))
     }
 
-    /// The places at which the folders of `environment` have something at `path` that `is_wanted`, in their order.
+    /// The places at which the directories of `environment` have something at `path` that `is_wanted`, in their order.
     fn places(
         &self,
         environment: &str,
@@ -66,31 +66,31 @@ impl Roots {
     ) -> impl Iterator<Item = io::Result<Place<'_>>> {
         let leads_out = path.split('/').any(|part| part == "..");
         let inside = Path::new(path.trim_start_matches('/'));
-        let folders = self.folders.iter().filter(move |(name, _)| name == environment && !leads_out);
-        let folders = folders.flat_map(|(_, folders)| folders);
-        folders.filter_map(move |folder| self.place(folder, inside, is_wanted).transpose())
+        let dirs = self.dirs.iter().filter(move |(name, _)| name == environment && !leads_out);
+        let dirs = dirs.flat_map(|(_, dirs)| dirs);
+        dirs.filter_map(move |dir| self.place(dir, inside, is_wanted).transpose())
     }
 
     fn place<'a>(
         &'a self,
-        folder: &'a Path,
+        dir: &'a Path,
         inside: &Path,
         is_wanted: fn(&Metadata) -> bool,
     ) -> io::Result<Option<Place<'a>>> {
-        let path = folder.join(inside);
+        let path = dir.join(inside);
         if !metadata(&path)?.is_some_and(|found| is_wanted(&found)) {
             return Ok(None);
         }
 
-        let boundary = Boundary::new(folder, &self.links, &[]).map_err(|error| naming(folder, &error))?;
-        boundary.resolve(inside).map_err(|error| naming(folder, &error))?;
-        Ok(Some(Place { folder, boundary, inside: inside.into() }))
+        let boundary = Boundary::new(dir, &self.links, &[]).map_err(|error| naming(dir, &error))?;
+        boundary.resolve(inside).map_err(|error| naming(dir, &error))?;
+        Ok(Some(Place { dir, boundary, inside: inside.into() }))
     }
 }
 
 impl saltern_sls::Tree for Roots {
     fn environments(&self) -> Vec<String> {
-        self.folders.iter().map(|(name, _)| name.clone()).collect()
+        self.dirs.iter().map(|(name, _)| name.clone()).collect()
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
@@ -99,18 +99,18 @@ impl saltern_sls::Tree for Roots {
         };
         let mut content = Vec::new();
         let read = place.boundary.open(&place.inside).and_then(|mut file| file.read_to_end(&mut content));
-        read.map_err(|error| naming(&place.folder.join(&place.inside), &error))?;
+        read.map_err(|error| naming(&place.dir.join(&place.inside), &error))?;
         Ok(Some(content))
     }
 
     fn list(&self, environment: &str) -> io::Result<Vec<String>> {
         let entries = self.entries(environment, "")?.into_iter().flatten();
-        Ok(entries.map(|entry| if entry.is_folder { entry.path + "/" } else { entry.path }).collect())
+        Ok(entries.map(|entry| if entry.is_dir { entry.path + "/" } else { entry.path }).collect())
     }
 }
 
 impl Place<'_> {
-    /// `above` holds device and inode of the folders on the way, so that a link back to one of them is not followed.
+    /// `above` holds device and inode of the directories on the way, so that a link back to one of them is not followed.
     fn walk(
         &self,
         directory: &Path,
@@ -118,16 +118,16 @@ impl Place<'_> {
         above: &[(u64, u64)],
         entries: &mut BTreeMap<String, TreeEntry>,
     ) -> io::Result<()> {
-        let names = self.boundary.names(directory).map_err(|error| naming(&self.folder.join(directory), &error))?;
+        let names = self.boundary.names(directory).map_err(|error| naming(&self.dir.join(directory), &error))?;
         for name in names {
             let child = directory.join(&name);
             let path = format!("{prefix}{}", name.to_string_lossy());
-            let link = fs::read_link(self.folder.join(&child)).ok().map(|target| target.to_string_lossy().into_owned());
+            let link = fs::read_link(self.dir.join(&child)).ok().map(|target| target.to_string_lossy().into_owned());
             let identity = self.directory_at(&child)?;
             if let Some(identity) = identity.filter(|identity| !above.contains(identity)) {
                 self.walk(&child, &format!("{path}/"), &[above, &[identity]].concat(), entries)?;
             }
-            entries.entry(path.clone()).or_insert(TreeEntry { path, is_folder: identity.is_some(), link });
+            entries.entry(path.clone()).or_insert(TreeEntry { path, is_dir: identity.is_some(), link });
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl Place<'_> {
     /// Device and inode of the directory at `inside`. A link that leads outside is no directory: it can be copied as a link, and
     /// reading through it fails.
     fn directory_at(&self, inside: &Path) -> io::Result<Option<(u64, u64)>> {
-        let found = metadata(&self.folder.join(inside))?.filter(Metadata::is_dir);
+        let found = metadata(&self.dir.join(inside))?.filter(Metadata::is_dir);
         Ok(found.filter(|_| self.boundary.resolve(inside).is_ok()).map(|found| (found.dev(), found.ino())))
     }
 }

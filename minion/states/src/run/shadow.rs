@@ -44,7 +44,7 @@ impl Engine {
         let python = salt.process.python().to_string_lossy();
         let program = Program::new(&*python)
             .args(["-I", "-c", SALT_CALL, "--out=json", "--out-indent=-1", "--log-level=quiet"])
-            .args(salt.config_dir.iter().map(|folder| format!("--config-dir={folder}")))
+            .args(salt.config_dir.iter().map(|dir| format!("--config-dir={dir}")))
             .args(["state.apply", "test=True"])
             .args(keywords.iter().map(|(name, value)| format!("{name}={value}")))
             .timeout(Some(Duration::from_secs(salt.process.timeout_seconds)));

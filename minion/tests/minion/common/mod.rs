@@ -235,11 +235,11 @@ impl Cluster {
     }
 
     /// A configuration for a minion that knows these masters.
-    pub fn config(&self, folder: &std::path::Path, masters: &[u64]) -> Config {
+    pub fn config(&self, dir: &std::path::Path, masters: &[u64]) -> Config {
         let mut config = Config::new(MinionId::new("web-1").expect("an id"));
         config.masters = masters.iter().map(|id| self.wiring.addresses(*id).0).collect();
         config.ca_fingerprint = Some(self.ca.public_key().fingerprint());
-        config.data_dir = folder.into();
+        config.data_dir = dir.into();
         config
     }
 

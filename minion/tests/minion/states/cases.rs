@@ -34,8 +34,8 @@ fn the_recorded_answers_of_salt_are_ours() {
     assert!(new.is_empty() && stale.is_empty(), "{new}equal now, and still in known.txt: {stale:?}");
 }
 
-fn children(folder: &Path) -> Vec<PathBuf> {
-    fs::read_dir(folder).into_iter().flatten().map(|entry| entry.expect("listed").path()).collect()
+fn children(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().map(|entry| entry.expect("listed").path()).collect()
 }
 
 /// `case number` for each answer that a line names.

@@ -1,4 +1,4 @@
-//! `saltern-minion call state.…` as a process, on trees in a temporary folder.
+//! `saltern-minion call state.…` as a process, on trees in a temporary directory.
 
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_wire::Value;
@@ -19,9 +19,9 @@ third: {cmd.run: [{name: 'echo third >> TMP/log'}]}
 pub(super) struct Site(tempfile::TempDir);
 
 impl Site {
-    /// `TMP` in a text stands for the folder.
+    /// `TMP` in a text stands for the directory.
     pub(super) fn new(files: &[(&str, &str)]) -> Self {
-        let site = Self(tempfile::tempdir().expect("a folder"));
+        let site = Self(tempfile::tempdir().expect("a directory"));
         site.write(
             "minion.yaml",
             "id: web-1\ndata_dir: TMP/data\nfile_roots: {base: [TMP/salt]}\npillar_roots: {base: [TMP/pillar]}\n",
@@ -282,7 +282,7 @@ fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
 
 #[test]
 fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
-    let site = Site::new(&[("file", "a b\n"), ("empty", ""), ("folder/x", "")]);
+    let site = Site::new(&[("file", "a b\n"), ("empty", ""), ("directory/x", "")]);
     std::os::unix::fs::symlink("file", site.path("link")).expect("linked");
     std::os::unix::fs::symlink("none", site.path("broken")).expect("linked");
     let forms = [
@@ -296,7 +296,7 @@ fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
         "grep -q c @",
     ];
     let paths =
-        ["file", "file/", "file/x", "empty", "folder", "link", "broken", "none", "fi*e"].map(|name| site.path(name));
+        ["file", "file/", "file/x", "empty", "directory", "link", "broken", "none", "fi*e"].map(|name| site.path(name));
     let lines = forms.iter().flat_map(|form| paths.iter().map(|path| form.replace('@', &path.to_string_lossy())));
     let lines: Vec<String> = lines.chain(["which sh", "which no-such", "command -v cd"].map(String::from)).collect();
     let states: Value = lines.iter().map(|line| (line.clone(), json!({"test.nop": [{"onlyif": line}]}))).collect();

@@ -7,7 +7,7 @@ use saltern_sls::compile::High;
 use saltern_sls::data::{self, Style, ValueKind, from_json, pairs, to_json};
 use saltern_sls::top::{self, TOP, Wanted};
 use saltern_sls::{BASE, Error};
-use saltern_states::{Engine, Folders, StateSettings};
+use saltern_states::{Engine, Directories, StateSettings};
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::fs;
@@ -22,10 +22,10 @@ pub fn reference(name: &str) -> PathBuf {
 }
 
 pub fn answer(question: &Value) -> Value {
-    let folder = tempfile::tempdir().expect("a folder");
-    let tmp = folder.path().to_str().expect("UTF-8");
+    let dir = tempfile::tempdir().expect("a directory");
+    let tmp = dir.path().to_str().expect("UTF-8");
     let replaced = |value: &Value, old, new| serde_json::from_str(&value.to_string().replace(old, new)).expect("JSON");
-    let side = Side::new(replaced(question, "{tmp}", tmp), folder.path());
+    let side = Side::new(replaced(question, "{tmp}", tmp), dir.path());
     replaced(&side.answer().unwrap_or_else(refusal), tmp, "{tmp}")
 }
 
@@ -73,11 +73,11 @@ struct Side {
     question: Value,
     context: Context,
     settings: StateSettings,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Side {
-    fn new(mut question: Value, folder: &Path) -> Self {
+    fn new(mut question: Value, dir: &Path) -> Self {
         if let Some(pillar) = question.get("pillar") {
             question["pillar_files"] = json!({"top.sls": "base: {'*': [data]}", "data.sls": pillar.to_string()});
         }
@@ -91,16 +91,16 @@ impl Side {
         };
         let settings = StateSettings {
             local: true,
-            file_roots: roots(folder.join("files"), &question["files"], &question["roots"]),
-            pillar_roots: roots(folder.join("pillar"), &question["pillar_files"], &question["pillar_roots"]),
+            file_roots: roots(dir.join("files"), &question["files"], &question["roots"]),
+            pillar_roots: roots(dir.join("pillar"), &question["pillar_files"], &question["pillar_roots"]),
             options: joined(&[&json!({"saltenv": BASE}), &question["options"]]),
             ..StateSettings::default()
         };
-        Self { question, context, settings, folder: folder.into() }
+        Self { question, context, settings, dir: dir.into() }
     }
 
     fn engine(&self) -> Engine {
-        Engine::new(self.context.clone(), self.settings.clone(), self.folder.join("data"))
+        Engine::new(self.context.clone(), self.settings.clone(), self.dir.join("data"))
     }
 
     fn answer(&self) -> Answer {
@@ -188,14 +188,14 @@ fn exact(json: &str) -> data::Value {
     both.map(|(item, whole)| if whole.is_integer() { whole } else { item }).collect()
 }
 
-fn roots(folder: PathBuf, files: &Value, more: &Value) -> Folders {
+fn roots(dir: PathBuf, files: &Value, more: &Value) -> Directories {
     for (path, content) in joined(&[files]) {
-        fs::create_dir_all(folder.join(&path).parent().expect("below the root")).expect("made");
-        fs::write(folder.join(path), text(&content)).expect("written");
+        fs::create_dir_all(dir.join(&path).parent().expect("below the root")).expect("made");
+        fs::write(dir.join(path), text(&content)).expect("written");
     }
     let paths = |paths: &Value| list(paths).iter().map(|path| PathBuf::from(text(path))).collect::<Vec<_>>();
-    let others = joined(&[more]).into_iter().map(|(name, folders)| (name, paths(&folders)));
-    others.chain([(BASE.into(), [vec![folder], paths(more)].concat())]).collect()
+    let others = joined(&[more]).into_iter().map(|(name, dirs)| (name, paths(&dirs)));
+    others.chain([(BASE.into(), [vec![dir], paths(more)].concat())]).collect()
 }
 
 /// Data as the answers have it: `{"<map>": …}` where a key is no text, and so on.

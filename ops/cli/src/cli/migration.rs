@@ -21,7 +21,7 @@ Examples:
 
 Exit codes: 0 switch, 1 something is refused, differs or could not be judged, 2 the tree has no SLS")]
 pub struct AssessArguments {
-    /// The folders of the state tree, as in file_roots
+    /// The directories of the state tree, as in file_roots
     #[arg(value_name = "TREE", required = true)]
     file_root: Vec<PathBuf>,
     #[command(flatten)]
@@ -29,7 +29,7 @@ pub struct AssessArguments {
     /// The minions to render for: what Salt's `grains.items --static --out=json` prints [default: this machine]
     #[arg(long, value_name = "FILE")]
     grains: Option<PathBuf>,
-    /// The environment that the folders are, where the top file has others than base
+    /// The environment that the directories are, where the top file has others than base
     #[arg(long, value_name = "NAME")]
     saltenv: Option<String>,
     /// Have stock Salt render each SLS too. Runs the tree's Python, and the commands in its templates, on this machine
@@ -52,7 +52,7 @@ Exit codes: 0 nothing failed, 1 something failed, 2 there is no test")]
     Test {
         /// The SLS whose tests are to run [default: all]
         sls: Vec<String>,
-        /// A folder of the state tree; may be repeated
+        /// A directory of the state tree; may be repeated
         #[arg(long, value_name = "DIR", default_value = ".")]
         file_root: Vec<PathBuf>,
         #[command(flatten)]
@@ -72,7 +72,7 @@ Exit codes: 0 nothing failed, 1 something failed, 2 there is no test")]
 /// What a tree is rendered with.
 #[derive(Debug, clap::Args)]
 pub struct Site {
-    /// A folder of the pillar tree; may be repeated
+    /// A directory of the pillar tree; may be repeated
     #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
     /// A minion's configuration, for salt_python, nodegroups and the like [default: that of this machine]
@@ -91,11 +91,11 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
         Err(code) => return Ok(code),
     };
     if assessment.sls == 0 {
-        screen.error("the tree has no SLS: name the folders that file_roots names")?;
+        screen.error("the tree has no SLS: name the directories that file_roots names")?;
         return Ok(EXIT_NO_MATCH);
     }
     if !assessment.ready && arguments.site.pillar_root.is_empty() {
-        screen.warn("the pillar is empty: --pillar-root names its folder")?;
+        screen.warn("the pillar is empty: --pillar-root names its directory")?;
     }
     screen.show(&assessment)?;
     Ok((!assessment.ready).into())
@@ -139,8 +139,8 @@ impl Site {
         let mut command = Command::new(minion_program());
         command.args(["tree", task]).stdin(Stdio::null()).stdout(Stdio::piped());
         command.args(self.minion_config.iter().flat_map(|path| ["--config".as_ref(), path.as_os_str()]));
-        for (flag, folders) in [("--file-root", file_root), ("--pillar-root", &self.pillar_root)] {
-            for path in folders {
+        for (flag, dirs) in [("--file-root", file_root), ("--pillar-root", &self.pillar_root)] {
+            for path in dirs {
                 std::fs::read_dir(path)
                     .map_err(|error| CliError::Input { path: path.clone(), cause: error.to_string() })?;
                 command.arg(flag).arg(path);

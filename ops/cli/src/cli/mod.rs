@@ -141,14 +141,14 @@ enum Command {
     Schemas {
         /// Where to; made if it is not there
         #[arg(value_name = "DIR")]
-        folder: std::path::PathBuf,
+        dir: std::path::PathBuf,
     },
     /// Write manual pages of this program, and of Salt's names for it
     #[command(after_help = "Example:\n  saltern man /usr/local/share/man/man1")]
     Man {
         /// Where to; made if it is not there
         #[arg(value_name = "DIR")]
-        folder: std::path::PathBuf,
+        dir: std::path::PathBuf,
     },
 }
 
@@ -300,8 +300,8 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
         }
     } else if cli.global.as_of {
         Err(CliError::Usage("--as-of is for commands that show one answer of a master: leave it out".into()))
-    } else if let (Command::Man { folder }, None) = (&cli.command, cli.global.watch) {
-        list_written(manual::write(&[vec![Cli::command()], aliases()].concat(), folder), folder, &mut screen)
+    } else if let (Command::Man { dir }, None) = (&cli.command, cli.global.watch) {
+        list_written(manual::write(&[vec![Cli::command()], aliases()].concat(), dir), dir, &mut screen)
     } else {
         match cli.global.watch {
             None => cli.command.run(&cli.global, &entropy, &mut screen).await,
@@ -341,7 +341,7 @@ impl Command {
         let entropy = Arc::clone(entropy);
         match self {
             Self::Completion { shell } => completion(shell, screen),
-            Self::Schemas { folder } => list_written(schema::write(&folder), &folder, screen),
+            Self::Schemas { dir } => list_written(schema::write(&dir), &dir, screen),
             Self::Demo(arguments) => crate::demo::run(arguments, global.output).await.map_err(CliError::Demo),
             Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
             Self::Assess(arguments) => migration::assess(arguments, screen).await,
@@ -390,11 +390,11 @@ fn asked_again() -> Option<Asking> {
 
 fn list_written(
     files: io::Result<Vec<std::path::PathBuf>>,
-    folder: &std::path::Path,
+    dir: &std::path::Path,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
     let named =
-        |error: io::Error| CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", folder.display())));
+        |error: io::Error| CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", dir.display())));
     for path in files.map_err(named)? {
         screen.data(&format!("{}\n", path.display()))?;
     }

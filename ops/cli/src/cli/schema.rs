@@ -25,8 +25,8 @@ use schemars::{JsonSchema, Schema};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Writes every schema into `folder`, which is made if it is not there; gives their paths.
-pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// Writes every schema into `dir`, which is made if it is not there; gives their paths.
+pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let commands = [
         ("assess", one::<saltern_wire::migration::Assessment>()),
         ("audit", list::<AuditEntry>()),
@@ -70,11 +70,11 @@ pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", one::<WhoAmI>()),
     ];
-    std::fs::create_dir_all(folder)?;
+    std::fs::create_dir_all(dir)?;
     let mut written = Vec::new();
     for (name, schemas) in commands {
         for (extension, schema) in ["json", "line.json"].into_iter().zip(schemas) {
-            let path = folder.join(name).with_extension(extension);
+            let path = dir.join(name).with_extension(extension);
             std::fs::write(&path, format!("{:#}\n", schema.as_value()))?;
             written.push(path);
         }

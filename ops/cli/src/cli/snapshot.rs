@@ -140,7 +140,7 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
     out.sync_all().map_err(|error| named(&part, error))?;
     std::fs::rename(&part, file).map_err(|error| named(file, error))?;
     let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent).and_then(|folder| folder.sync_all()).map_err(|error| named(parent, error))?;
+    File::open(parent).and_then(|dir| dir.sync_all()).map_err(|error| named(parent, error))?;
     Ok(verified)
 }
 
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_file_is_read_whole_or_its_first_wrong_place_is_named() {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let file = home.path().join("archive");
         std::fs::write(&file, SMALL).expect("written");
         let verified = read(&file).expect("whole");

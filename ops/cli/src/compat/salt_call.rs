@@ -42,10 +42,10 @@ pub struct Arguments {
     /// This machine's minion id
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// A folder of the state tree; may be repeated [default: file_roots, else /srv/salt]
+    /// A directory of the state tree; may be repeated [default: file_roots, else /srv/salt]
     #[arg(long, value_name = "DIR")]
     file_root: Vec<PathBuf>,
-    /// A folder of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
+    /// A directory of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
     #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
     /// End with the function's own retcode instead of 1 where it fails
@@ -65,8 +65,8 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     if let Some(id) = &arguments.id {
         command.args(["--id", id]);
     }
-    for (flag, folders) in [("--file-root", &arguments.file_root), ("--pillar-root", &arguments.pillar_root)] {
-        command.args(folders.iter().flat_map(|folder| [flag.as_ref(), folder.as_os_str()]));
+    for (flag, dirs) in [("--file-root", &arguments.file_root), ("--pillar-root", &arguments.pillar_root)] {
+        command.args(dirs.iter().flat_map(|dir| [flag.as_ref(), dir.as_os_str()]));
     }
     command.args(arguments.local.then_some("--local"));
     command.args(arguments.retcode_passthrough.then_some("--retcode-passthrough"));

@@ -29,7 +29,7 @@ const CHUNK_BYTES: usize = 120 * 1024;
 /// Most bytes of one command.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// What each file or folder counts for at least: it takes a job.
+/// What each file or directory counts for at least: it takes a job.
 const ENTRY_BYTES: u64 = 16 << 10;
 
 /// Salt's flags that mean nothing here.
@@ -48,10 +48,10 @@ pub struct Arguments {
     /// For whom: a glob over minion ids, or as the target options say
     #[arg(value_name = "target")]
     expression: String,
-    /// Files or folders of this machine
+    /// Files or directories of this machine
     #[arg(required = true, num_args = 1.., value_name = "SOURCE")]
     sources: Vec<PathBuf>,
-    /// A file or folder of the minions
+    /// A file or directory of the minions
     dest: String,
     /// TARGET is a regular expression over ids
     #[arg(short = 'E', long = "pcre", group = "kind", help_heading = "Target Options")]
@@ -125,7 +125,7 @@ impl Parts {
             return boundary.names(inside)?.into_iter().try_for_each(add);
         }
         if !found.is_file() {
-            return Err(io::Error::other(format!("{} is neither a file nor a folder", source.display())));
+            return Err(io::Error::other(format!("{} is neither a file nor a directory", source.display())));
         }
         let mut content = Vec::new();
         file.take(BYTES_MAX).read_to_end(&mut content)?;

@@ -22,7 +22,7 @@ use crate::ending::asked_to_end;
 use crate::output::Format;
 use report::Report;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{FOLDER_PLACEHOLDER, Plan};
+use saltern_lab::fleet::{DIR_PLACEHOLDER, Plan};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
@@ -101,10 +101,10 @@ impl Voice {
 
 /// Runs the demo and gives its exit code: 0 if every promise it shows was kept.
 pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8> {
-    let folder = tempfile::Builder::new().prefix("saltern-demo-").tempdir()?;
+    let dir = tempfile::Builder::new().prefix("saltern-demo-").tempdir()?;
     let clock = SystemClock::new();
     let mut voice = Voice::new(format);
-    let shown = show(&arguments, folder.path(), &clock, &mut voice);
+    let shown = show(&arguments, dir.path(), &clock, &mut voice);
     let patience = if arguments.rtt.is_empty() { ONCE_TIMEOUT } else { REGIONS_TIMEOUT };
     let mut end = asked_to_end();
     let (told, mut cluster) = tokio::select! {
@@ -166,7 +166,7 @@ async fn time_is_up(once: bool, within: Duration) {
 
 async fn show(
     arguments: &DemoArguments,
-    folder: &std::path::Path,
+    dir: &std::path::Path,
     clock: &SystemClock,
     voice: &mut Voice,
 ) -> anyhow::Result<(Outcome, Cluster)> {
@@ -183,12 +183,12 @@ async fn show(
         regions: arguments.regions.clone(),
         distances: far.as_ref().map(|(distances, _)| distances.clone()),
         master_extra,
-        folder: folder.to_path_buf(),
+        dir: dir.to_path_buf(),
         minion_extra: "mine_functions:\n  network.ip_addrs: []\n".into(),
-        environment: [("SALTERN_MINION_STATE_ROOT".into(), format!("{FOLDER_PLACEHOLDER}/{}", states::ROOT))].into(),
+        environment: [("SALTERN_MINION_STATE_ROOT".into(), format!("{DIR_PLACEHOLDER}/{}", states::ROOT))].into(),
         ..Plan::default()
     };
-    voice.say(&format!("A cluster of {} masters and {} minions, in {}", plan.masters, plan.minions, folder.display()));
+    voice.say(&format!("A cluster of {} masters and {} minions, in {}", plan.masters, plan.minions, dir.display()));
     let mut cluster = Cluster::bring_up(plan, &mut |what| voice.wait(what)).await?;
     let up = clock.monotonic().saturating_sub(started);
     voice.say(&format!("It is up after {:.1} s.", up.as_secs_f64()));

@@ -1,6 +1,6 @@
 //! A tree is pushed, planned and applied; a file is changed by hand, and its drift is found and mended.
 //!
-//! Every line with a `$` is run by the real command line. Each minion has a folder that stands for its `/`, and what the states did
+//! Every line with a `$` is run by the real command line. Each minion has a directory that stands for its `/`, and what the states did
 //! is counted there.
 
 use super::Voice;
@@ -11,7 +11,7 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 
-/// The folder that stands for `/`, within a minion's own.
+/// The directory that stands for `/`, within a minion's own.
 pub const ROOT: &str = "root";
 
 /// The command takes a while, so that the leader dies within the run.
@@ -36,7 +36,7 @@ const WANTED: &str = "port = 8080\nworkers = 4\n";
 struct Terminal {
     program: PathBuf,
     servers: String,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// A plan on its way to the minions.
@@ -51,14 +51,14 @@ impl States {
     /// Pushes the tree and makes the plan.
     pub async fn plan(cluster: &Cluster, voice: &mut Voice) -> anyhow::Result<Self> {
         let fleet = &cluster.fleet;
-        let folder = fleet.masters[0].folder.with_file_name("");
-        let roots: Vec<PathBuf> = fleet.minions.iter().map(|minion| minion.folder.join(ROOT)).collect();
-        roots.iter().chain([&folder.join("salt")]).try_for_each(std::fs::create_dir_all)?;
+        let dir = fleet.masters[0].dir.with_file_name("");
+        let roots: Vec<PathBuf> = fleet.minions.iter().map(|minion| minion.dir.join(ROOT)).collect();
+        roots.iter().chain([&dir.join("salt")]).try_for_each(std::fs::create_dir_all)?;
         for (name, text) in [("top.sls", "base: {'*': [shop]}\n"), ("shop.sls", SLS), ("shop.conf", WANTED)] {
-            std::fs::write(folder.join("salt").join(name), text)?;
+            std::fs::write(dir.join("salt").join(name), text)?;
         }
         let terminal =
-            Terminal { program: std::path::absolute(&fleet.binaries().cli)?, servers: fleet.server_list(), folder };
+            Terminal { program: std::path::absolute(&fleet.binaries().cli)?, servers: fleet.server_list(), dir };
         terminal.run("files push salt", 0, voice).await?;
         let plan = terminal.run("plan '*'", 0, voice).await?;
         Ok(Self { terminal, roots, plan, applying: None })
@@ -95,7 +95,7 @@ impl Terminal {
     fn start(&self, line: &str, voice: &mut Voice) -> anyhow::Result<Child> {
         voice.say(&format!("\n$ saltern {line}"));
         let mut command = Command::new(&self.program);
-        command.args(line.split(' ').map(|word| word.trim_matches('\''))).current_dir(&self.folder);
+        command.args(line.split(' ').map(|word| word.trim_matches('\''))).current_dir(&self.dir);
         command.env_clear().env("SALTERN_SERVER", &self.servers).kill_on_drop(true);
         Ok(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
     }

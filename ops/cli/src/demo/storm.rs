@@ -42,7 +42,7 @@ pub async fn rage(
     let survivors: Vec<usize> = (0..cluster.fleet.masters.len()).filter(|number| *number != leader).collect();
     anyhow::ensure!(!survivors.is_empty(), "a single master leaves no survivor; start at least three");
     let orphaned = attached_to(cluster, survivors[0], leader).await?;
-    let mut burst = Burst::new(&cluster.fleet.masters[leader].folder.with_file_name("starts"), JOB_SECONDS)?;
+    let mut burst = Burst::new(&cluster.fleet.masters[leader].dir.with_file_name("starts"), JOB_SECONDS)?;
 
     voice.say("");
     voice.say(&format!(

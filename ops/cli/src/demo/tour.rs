@@ -125,9 +125,9 @@ pub fn how_to_go_on(cluster: &Cluster, voice: &mut Voice) {
     voice.say(&format!("  {cli} cluster status"));
     voice.say(&format!("  {cli} run '*' cmd.run uptime"));
     voice.say(&format!("  {cli} job list"));
-    let tree = cluster.fleet.masters[0].folder.with_file_name("salt");
+    let tree = cluster.fleet.masters[0].dir.with_file_name("salt");
     if tree.exists() {
         voice.say(&format!("  {cli} files push {} && {cli} plan '*'      (after you have edited it)", tree.display()));
     }
-    voice.say("Ctrl-C stops everything and removes the folder.");
+    voice.say("Ctrl-C stops everything and removes the directory.");
 }

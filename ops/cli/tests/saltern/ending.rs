@@ -33,11 +33,11 @@ async fn ended(child: Child) -> (Option<i32>, String) {
 /// A job of which one minion never returns: both programs print the other's return at once, and name the job as they go.
 #[tokio::test]
 async fn a_job_that_goes_on_is_named() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
-    let master = Master::start(folder.path(), "m1", script(&["web-a", "web-b"], stream, || refuse("busy", "later")));
+    let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, || refuse("busy", "later")));
     let server = format!("unix://{}", master.path.display());
-    let salt = folder.path().join("salt");
+    let salt = dir.path().join("salt");
     let saltern = Path::new(env!("CARGO_BIN_EXE_saltern"));
     std::os::unix::fs::symlink(saltern, &salt).expect("a link");
     let shown = "web-a:\n    True\n";
@@ -61,16 +61,16 @@ async fn a_job_that_goes_on_is_named() {
 /// What is only watched ends as it is meant to.
 #[tokio::test]
 async fn what_is_watched_ends_well() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let event = json!({
         "tag": "salt/job/new", "revision": 7, "position": 0, "time": 1_795_392_398_296_430_u64, "data": {},
     });
-    let master = Master::start(folder.path(), "m1", move |asked| match asked.line.contains("/v1/events") {
+    let master = Master::start(dir.path(), "m1", move |asked| match asked.line.contains("/v1/events") {
         true => Reply::Events(vec![event.clone()], Then::Silence),
         false => answer(json!([])),
     });
     let server = format!("unix://{}", master.path.display());
-    let run = folder.path().join("salt-run");
+    let run = dir.path().join("salt-run");
     let saltern = Path::new(env!("CARGO_BIN_EXE_saltern"));
     std::os::unix::fs::symlink(saltern, &run).expect("a link");
     for (program, words) in [
@@ -92,12 +92,12 @@ async fn what_is_watched_ends_well() {
 /// `nohup` is a wish: the terminal goes, and the program stays until a signal asks it to end.
 #[tokio::test]
 async fn what_was_told_to_outlive_its_terminal_does() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let event = json!({
         "tag": "salt/job/new", "revision": 7, "position": 0, "time": 1_795_392_398_296_430_u64, "data": {},
     });
     let events = move |_: &Asked| Reply::Events(vec![event.clone()], Then::Silence);
-    let master = Master::start(folder.path(), "m1", events);
+    let master = Master::start(dir.path(), "m1", events);
     let server = format!("unix://{}", master.path.display());
     let script = "trap '' HUP; exec \"$0\" event watch";
     let mut child = start(Path::new("/bin/sh"), &server, &["-c", script, env!("CARGO_BIN_EXE_saltern")]);
@@ -113,10 +113,10 @@ async fn what_was_told_to_outlive_its_terminal_does() {
 /// An archive that was on its way leaves nothing behind.
 #[tokio::test]
 async fn half_an_archive_is_taken_away() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |_| Reply::Events(Vec::new(), Then::Silence));
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |_| Reply::Events(Vec::new(), Then::Silence));
     let server = format!("unix://{}", master.path.display());
-    let (file, part) = (folder.path().join("saved"), folder.path().join("saved.part"));
+    let (file, part) = (dir.path().join("saved"), dir.path().join("saved.part"));
     let child =
         start(Path::new(env!("CARGO_BIN_EXE_saltern")), &server, &["snapshot", "save", &file.display().to_string()]);
     let begun = async {
@@ -134,8 +134,8 @@ async fn half_an_archive_is_taken_away() {
 /// Stdout is closed: a code of its own, and not a word.
 #[tokio::test]
 async fn a_reader_who_has_gone_is_no_error_to_talk_about() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |_| answer(json!([])));
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
     for words in
         [&["completion", "bash"][..], &["key", "list", "-o", "json"], &["key", "list", "-o", "json", "--watch"]]
     {

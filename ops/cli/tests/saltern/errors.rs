@@ -8,10 +8,10 @@ use std::process::Stdio;
 
 #[tokio::test]
 async fn files_that_are_there_already_are_not_written_over() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("there");
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("there");
     std::fs::write(&file, "kept").expect("written");
-    let (path, master) = (file.display().to_string(), Master::start(folder.path(), "m1", |_| answer(json!({}))));
+    let (path, master) = (file.display().to_string(), Master::start(dir.path(), "m1", |_| answer(json!({}))));
     let server = master.server();
     for (words, part) in [
         (vec!["snapshot", "save", &path], "exists: choose another name, or add --force"),
@@ -24,8 +24,8 @@ async fn files_that_are_there_already_are_not_written_over() {
 
 #[tokio::test]
 async fn what_cannot_be_used_is_named_with_the_remedy() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let empty = folder.path().join("empty");
+    let dir = tempfile::tempdir().expect("a directory");
+    let empty = dir.path().join("empty");
     std::fs::write(&empty, "").expect("written");
     let empty = empty.display().to_string();
     let fingerprint = "ab".repeat(32);
@@ -44,7 +44,7 @@ async fn what_cannot_be_used_is_named_with_the_remedy() {
         .says("give a PEM file with the cluster's CA certificate");
     let many = vec!["/a"; 65].join(",");
     saltern(&["--server", &many, "key", "list"]).await.is(64, "").says("servers are named; name 1 to");
-    let master = Master::start(folder.path(), "m1", |_| answer(json!({"job_ttl_ms": 1})));
+    let master = Master::start(dir.path(), "m1", |_| answer(json!({"job_ttl_ms": 1})));
     saltern(&[&master.server(), "config", "get", "jobttl"]).await.is(64, "").says("there is no setting");
     saltern(&[&master.server(), "key", "accept", "web-a", "--watch"])
         .await
@@ -71,10 +71,10 @@ async fn a_full_disk_behind_stdout_is_an_error_of_its_own() {
 /// A stream that breaks in the middle is said with `-v`, and the next master tells the rest.
 #[tokio::test]
 async fn a_stream_that_breaks_off_is_said() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Break);
     let master =
-        Master::start(folder.path(), "m1", script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")));
+        Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")));
     saltern(&[&master.server(), "run", "-v", "-t", "2", "*", "test.ping"])
         .await
         .says("the stream broke off: ")
@@ -83,7 +83,7 @@ async fn a_stream_that_breaks_off_is_said() {
 
 #[tokio::test]
 async fn the_doctor_counts_what_is_wrong() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let ends = json!({"fanout": "127.0.0.1:1", "session": "127.0.0.1:1", "mesh": "127.0.0.1:1", "api": "127.0.0.1:1"});
     let member = json!({
         "id": 1, "name": "m1", "role": "leader", "state": "active", "region": "", "zone": "", "reachable": true, "endpoints": ends,
@@ -96,7 +96,7 @@ async fn the_doctor_counts_what_is_wrong() {
     let script = move |asked: &crate::master::Asked| {
         answer(if asked.line.contains("/v1/minions") { &minions } else { &status }.clone())
     };
-    let master = Master::start(folder.path(), "m1", script);
+    let master = Master::start(dir.path(), "m1", script);
     let ended = saltern(&[&master.server(), "doctor", "--no-local"]).await;
     assert!(ended.code == 1 && ended.out.contains("ERROR quorum of cluster: quorum NO"), "{ended:?}");
     assert!(ended.out.contains("ERROR ports of m1: not reached from here"), "{ended:?}");
@@ -107,9 +107,9 @@ async fn the_doctor_counts_what_is_wrong() {
 #[tokio::test]
 async fn a_watched_read_is_repeated() {
     use tokio::io::{AsyncBufReadExt, BufReader};
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |_| answer(json!([])));
-    let reports = folder.path().join("reports").display().to_string();
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
+    let reports = dir.path().join("reports").display().to_string();
     // One that shares its session with every repetition, and one that asks by itself.
     for (words, asks) in [(vec!["key", "list"], 3), (vec!["drill", "report", "--reports", &reports], 0)] {
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));

@@ -14,10 +14,10 @@ fn changed(_: &Asked) -> Reply {
 
 #[tokio::test]
 async fn a_write_goes_on_at_the_next_master_under_the_same_name() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let dying = Master::start(folder.path(), "m1", |_| Reply::Hangup);
-    let cut_off = Master::start(folder.path(), "m2", |_| refuse("no_quorum", "no quorum"));
-    let well = Master::start(folder.path(), "m3", changed);
+    let dir = tempfile::tempdir().expect("a directory");
+    let dying = Master::start(dir.path(), "m1", |_| Reply::Hangup);
+    let cut_off = Master::start(dir.path(), "m2", |_| refuse("no_quorum", "no quorum"));
+    let well = Master::start(dir.path(), "m3", changed);
     let servers = [dying.server(), "--server=/nonexistent".into(), cut_off.server(), well.server()];
     let mut arguments: Vec<&str> = servers.iter().map(String::as_str).collect();
     arguments.extend(["key", "accept", "web-a"]);
@@ -29,9 +29,9 @@ async fn a_write_goes_on_at_the_next_master_under_the_same_name() {
 
 #[tokio::test]
 async fn a_frozen_master_costs_two_seconds() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let frozen = Master::start(folder.path(), "m1", |_| Reply::Silence);
-    let well = Master::start(folder.path(), "m2", changed);
+    let dir = tempfile::tempdir().expect("a directory");
+    let frozen = Master::start(dir.path(), "m1", |_| Reply::Silence);
+    let well = Master::start(dir.path(), "m2", changed);
     saltern(&[&frozen.server(), &well.server(), "key", "accept", "web-a"])
         .await
         .is(0, "Key for minion web-a accepted.\n");
@@ -40,9 +40,9 @@ async fn a_frozen_master_costs_two_seconds() {
 
 #[tokio::test]
 async fn no_quorum_anywhere_is_75_and_a_dead_master_makes_it_unknown() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let one = Master::start(folder.path(), "m1", |_| refuse("no_quorum", "no quorum: 1 of 3 masters answers"));
-    let dying = Master::start(folder.path(), "m2", |_| Reply::Hangup);
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = Master::start(dir.path(), "m1", |_| refuse("no_quorum", "no quorum: 1 of 3 masters answers"));
+    let dying = Master::start(dir.path(), "m2", |_| Reply::Hangup);
     saltern(&[&one.server(), "--server=/nonexistent", "key", "accept", "web-a"])
         .await
         .is(75, "")
@@ -52,16 +52,16 @@ async fn no_quorum_anywhere_is_75_and_a_dead_master_makes_it_unknown() {
     let name = dying.asked()[0].request.clone().expect("a name");
     ended.is(75, "").says("the outcome is unknown").says(&format!("--request-id {name}"));
     // What the message tells to do, does it.
-    let well = Master::start(folder.path(), "m3", changed);
+    let well = Master::start(dir.path(), "m3", changed);
     saltern(&[&well.server(), "key", "accept", "web-a", "--request-id", &name]).await;
     assert_eq!(well.asked()[0].request, Some(name));
 }
 
 #[tokio::test]
 async fn an_unknown_outcome_is_asked_for_again_under_the_same_name() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let asked = std::sync::atomic::AtomicU32::new(0);
-    let master = Master::start(folder.path(), "m1", move |request| {
+    let master = Master::start(dir.path(), "m1", move |request| {
         match asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
             0 => refuse("unknown", "the leader died"),
             _ => changed(request),
@@ -74,15 +74,15 @@ async fn an_unknown_outcome_is_asked_for_again_under_the_same_name() {
 
 #[tokio::test]
 async fn a_run_goes_on_when_its_master_dies_and_shows_each_minion_once() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let gone = || Reply::Hangup;
     let half = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Break);
     let whole = || {
         let events = vec![returned("web-a", json!(true), 0), returned("web-b", json!(true), 0), done()];
         Reply::Events(events, Then::End)
     };
-    let dying = Master::start(folder.path(), "m1", script(&["web-a", "web-b"], half, gone));
-    let well = Master::start(folder.path(), "m2", script(&["web-a", "web-b"], whole, gone));
+    let dying = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], half, gone));
+    let well = Master::start(dir.path(), "m2", script(&["web-a", "web-b"], whole, gone));
     let ended = saltern(&[&dying.server(), &well.server(), "run", "-v", "*", "test.ping"]).await;
     ended.is(0, "web-a:\n    True\nweb-b:\n    True\n").says("asking the next master");
     let lines: Vec<String> = well.asked().into_iter().map(|asked| asked.line).collect();
@@ -92,9 +92,9 @@ async fn a_run_goes_on_when_its_master_dies_and_shows_each_minion_once() {
 
 #[tokio::test]
 async fn a_job_is_not_forgotten_when_every_master_goes() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let half = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
-    let master = Master::start(folder.path(), "m1", script(&["web-a", "web-b"], half, || Reply::Hangup));
+    let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], half, || Reply::Hangup));
     let ended = saltern(&[&master.server(), "run", "-t", "4", "*", "test.ping", "-o", "json"]).await;
     assert_eq!(ended.code, 69, "{}", ended.err);
     let document: serde_json::Value = serde_json::from_str(&ended.out).expect("what is known is printed");
@@ -106,12 +106,12 @@ async fn a_job_is_not_forgotten_when_every_master_goes() {
 
 #[tokio::test]
 async fn events_are_shown_once_across_masters() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let event = |revision: u64, position: u32, tag: &str| json!({"tag": tag, "revision": revision, "position": position, "time": 1_795_392_390_290_718_u64, "data": {"id": "web-a"}});
-    let first = Master::start(folder.path(), "m1", move |_| {
+    let first = Master::start(dir.path(), "m1", move |_| {
         Reply::Events(vec![event(5, 0, "salt/key"), event(6, 0, "salt/job/1/new")], Then::Break)
     });
-    let second = Master::start(folder.path(), "m2", move |_| {
+    let second = Master::start(dir.path(), "m2", move |_| {
         let events = vec![event(6, 0, "salt/job/1/new"), event(6, 1, "salt/job/1/ret/web-a"), event(7, 0, "salt/key")];
         Reply::Events(events, Then::Silence)
     });
@@ -125,9 +125,9 @@ async fn events_are_shown_once_across_masters() {
 
 #[tokio::test]
 async fn an_event_that_cannot_be_read_is_passed_over_with_a_warning() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let event = |revision: u64, data| json!({"tag": "salt/key", "revision": revision, "time": 1, "data": data});
-    let master = Master::start(folder.path(), "m1", move |_| {
+    let master = Master::start(dir.path(), "m1", move |_| {
         let deep = (0..200).fold(json!(1), |inner, _| serde_json::Value::Array(vec![inner]));
         Reply::Events(vec![event(5, deep), event(6, json!({"id": "web-a"}))], Then::Silence)
     });

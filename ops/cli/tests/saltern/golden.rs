@@ -254,8 +254,8 @@ fn micros(text: &str) -> i64 {
 }
 
 /// Runs the built program under a name of Salt's: stdout, stderr and the exit code, as a transcript.
-async fn transcript(folder: &Path, server: &Path, words: &[String]) -> String {
-    let program = folder.join(&words[0]);
+async fn transcript(dir: &Path, server: &Path, words: &[String]) -> String {
+    let program = dir.join(&words[0]);
     if !program.exists() {
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_saltern"), &program).expect("a link");
     }
@@ -273,7 +273,7 @@ async fn every_transcript_is_met_or_replaced() {
     let mut replaced = replaced();
     let blocks = blocks();
     assert_eq!(blocks.len(), 26, "the transcripts have changed");
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     for (number, Block { command, output }) in blocks.into_iter().enumerate() {
         let expect = match replaced.remove(&command) {
             Some(None) => continue,
@@ -283,13 +283,13 @@ async fn every_transcript_is_met_or_replaced() {
             }
             None => output.clone(),
         };
-        let master = Master::start(folder.path(), &format!("m{number}"), script(command.clone(), output));
+        let master = Master::start(dir.path(), &format!("m{number}"), script(command.clone(), output));
         let mut words = words(&command);
         if command.contains("-t 5") {
             // What is silent for ever is silent for a second.
             words.iter_mut().filter(|word| *word == "5").for_each(|word| *word = "1".into());
         }
-        let got = transcript(folder.path(), &master.path, &words).await;
+        let got = transcript(dir.path(), &master.path, &words).await;
         assert_eq!(got, expect, "$ {command}");
     }
     assert!(DIFFERENCES.contains("ERROR: 1 of 2 minions did not return: web-b (not delivered yet)"));
@@ -299,8 +299,8 @@ async fn every_transcript_is_met_or_replaced() {
 /// Decisions name the keys and ask; without a terminal they are refused.
 #[tokio::test]
 async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |asked| match asked.line.as_str() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |asked| match asked.line.as_str() {
         "GET /v1/keys" => {
             let pending = |minion: &str, digit: &str| json!({"minion": minion, "state": "pending", "fingerprint": digit.repeat(64), "submitted": 1});
             answer(json!([key("old"), pending("web-a", "1"), pending("db", "2")]))
@@ -313,19 +313,19 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
     });
     let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let meant = "The following keys are going to be accepted:\nUnaccepted Keys:\nweb-a\n";
-    let got = transcript(folder.path(), &master.path, &words("salt-key -y -a web*")).await;
+    let got = transcript(dir.path(), &master.path, &words("salt-key -y -a web*")).await;
     assert_eq!(got, format!("{meant}Key for minion web-a accepted.\n[rc=0]\n"));
     let asked = master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect::<Vec<_>>();
     let body = json!({"select": {"key": {"minion": "web-a", "fingerprint": "1".repeat(64)}}, "include_decided": false});
     assert_eq!(asked[1], ("POST /v1/keys/accept".to_owned(), body));
 
-    let got = transcript(folder.path(), &master.path, &words("salt-key -a web*")).await;
+    let got = transcript(dir.path(), &master.path, &words("salt-key -a web*")).await;
     assert!(got.starts_with(meant) && got.contains("stdin is not a terminal") && got.ends_with("[rc=64]\n"), "{got}");
-    let got = transcript(folder.path(), &master.path, &words("salt-key -y -d absent")).await;
+    let got = transcript(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
     assert_eq!(got, "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n");
-    let got = transcript(folder.path(), &master.path, &words("salt-key -l pre --out=json")).await;
+    let got = transcript(dir.path(), &master.path, &words("salt-key -l pre --out=json")).await;
     assert_eq!(got, "{\n    \"minions_pre\": [\n        \"web-a\",\n        \"db\"\n    ]\n}\n[rc=0]\n");
-    let got = transcript(folder.path(), &master.path, &words("salt-key -f db")).await;
+    let got = transcript(dir.path(), &master.path, &words("salt-key -f db")).await;
     assert_eq!(got, format!("Unaccepted Keys:\ndb:  {}\n[rc=0]\n", ["22"; 32].join(":")));
     assert_eq!(master.asked().iter().filter(|asked| asked.line.starts_with("POST")).count(), 1);
 }
@@ -333,8 +333,8 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
 /// What no transcript shows: errors name the value and what to do.
 #[tokio::test]
 async fn what_salts_programs_refuse_is_named_with_what_to_do() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |_| answer(json!([])));
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
     for (line, code, part) in [
         ("salt -N group * test.ping", 64, "does not take -N here: target by glob"),
         ("salt * test.ping -c /etc/other", 64, "SALTERN_SERVER"),
@@ -352,10 +352,10 @@ async fn what_salts_programs_refuse_is_named_with_what_to_do() {
     ] {
         let words: Vec<String> =
             line.replace("web* and", "web*\u{1}and").split(' ').map(|word| word.replace('\u{1}', " ")).collect();
-        let got = transcript(folder.path(), &master.path, &words).await;
+        let got = transcript(dir.path(), &master.path, &words).await;
         assert!(got.ends_with(&format!("[rc={code}]\n")) && got.contains(part), "{line}:\n{got}");
     }
-    let absent = folder.path().join("absent");
-    let got = transcript(folder.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()]).await;
+    let absent = dir.path().join("absent");
+    let got = transcript(dir.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()]).await;
     assert!(got.contains("no master is reachable") && got.ends_with("[rc=69]\n"), "{got}");
 }

@@ -15,8 +15,8 @@ struct Flags {
 
 #[test]
 fn a_run_is_printed_as_salt_printed_it() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../jepsen/salt/cases/output");
-    let cases: Vec<_> = std::fs::read_dir(folder).expect("cases").flatten().collect();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../jepsen/salt/cases/output");
+    let cases: Vec<_> = std::fs::read_dir(dir).expect("cases").flatten().collect();
     assert!(cases.len() >= 7);
     for file in cases {
         let case = std::fs::read_to_string(file.path()).expect("a case");
@@ -49,12 +49,12 @@ fn a_minion_does_not_steer_the_terminal_by_its_states() {
 
 #[test]
 fn salt_call_applies_a_local_tree() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let sls = "{{ pillar.who }}: test.fail_without_changes";
     for (name, text) in
         [("top.sls", "base: {'*': [data]}"), ("data.sls", "who: me"), ("a.sls", sls), ("minion.yaml", "id: web")]
     {
-        std::fs::write(folder.path().join(name), text).expect("written");
+        std::fs::write(dir.path().join(name), text).expect("written");
     }
     for (line, code, expect) in [
         ("state.apply a", 1, "local:\n----------\n          ID: me\n"),
@@ -69,12 +69,12 @@ fn salt_call_applies_a_local_tree() {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
         command
             .arg0("salt-call")
-            .current_dir(&folder)
+            .current_dir(&dir)
             .args(["--local", "--file-root=.", "--pillar-root=."])
             .args(line.split(' '));
         let output = command
             .env("SALTERN_MINION_CONFIG", "minion.yaml")
-            .env("SALTERN_MINION_DATA_DIR", folder.path())
+            .env("SALTERN_MINION_DATA_DIR", dir.path())
             .output()
             .expect("ran");
         assert!(

@@ -12,8 +12,8 @@ fn key(minion: &str, state: &str) -> Value {
 
 #[tokio::test]
 async fn a_key_list_is_salts_to_the_letter() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |_| {
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |_| {
         answer(json!([key("web-a", "accepted"), key("web-b", "accepted"), key("new", "pending")]))
     });
     let server = master.server();
@@ -53,8 +53,8 @@ async fn a_key_list_is_salts_to_the_letter() {
 
 #[tokio::test]
 async fn decisions_say_what_they_changed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |asked| {
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |asked| {
         let nothing = asked.body["select"]["glob"] == "nope*";
         answer(json!({"changed": if nothing { vec![] } else { vec![key("web-a", "accepted")] }}))
     });
@@ -91,8 +91,8 @@ async fn decisions_say_what_they_changed() {
 
 #[tokio::test]
 async fn every_key_is_not_thrown_away_without_a_word() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |_| answer(json!({"changed": [key("web-a", "accepted")]})));
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |_| answer(json!({"changed": [key("web-a", "accepted")]})));
     let server = master.server();
     for words in [["delete", "--all"], ["reject", "--all"], ["delete", "*"]] {
         saltern(&[&server, "key", words[0], words[1]]).await.is(64, "").says("stdin is not a terminal").says("--yes");
@@ -103,20 +103,20 @@ async fn every_key_is_not_thrown_away_without_a_word() {
 
 #[tokio::test]
 async fn refusals_have_their_exit_codes_and_stale_answers_say_so() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     for (code, exit) in [("no_quorum", 75), ("denied", 77), ("not_found", 2), ("invalid", 64), ("conflict", 1)] {
-        let master = Master::start(folder.path(), code, move |_| refuse(code, "the reason and the remedy"));
+        let master = Master::start(dir.path(), code, move |_| refuse(code, "the reason and the remedy"));
         saltern(&[&master.server(), "key", "accept", "web-a"])
             .await
             .is(exit, "")
             .says("ERROR: the reason and the remedy");
     }
-    let denied = Master::start(folder.path(), "denier", |_| refuse("denied", "uid 1000 may not ask"));
+    let denied = Master::start(dir.path(), "denier", |_| refuse("denied", "uid 1000 may not ask"));
     saltern(&[&denied.server(), "key", "list"]).await.is(77, "").says("uid 1000 may not ask\nOn the unix socket, ");
-    let odd = Master::start(folder.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
+    let odd = Master::start(dir.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
     saltern(&[&odd.server(), "key", "list"]).await.is(70, "").says("does not answer as a saltern-master does");
 
-    let stale = Master::start(folder.path(), "stale", |_| {
+    let stale = Master::start(dir.path(), "stale", |_| {
         let body = json!({"revision": 7, "as_of": 5, "stale_ms": 42_500, "master": "m3", "value": []});
         crate::master::Reply::Json(200, body)
     });
@@ -129,8 +129,8 @@ async fn refusals_have_their_exit_codes_and_stale_answers_say_so() {
 
 #[tokio::test]
 async fn settings_and_the_mine_go_through_as_they_are() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |asked| match asked.line.split('?').next() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |asked| match asked.line.split('?').next() {
         Some("GET /v1/mine") => answer(json!([
             {"minion": "web-a", "function": "ips", "value": ["10.0.0.1"], "stamp": {"incarnation": 1, "counter": 2}},
         ])),

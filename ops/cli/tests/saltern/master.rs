@@ -60,9 +60,9 @@ pub struct Master {
 }
 
 impl Master {
-    /// Listens at `folder/name`.
-    pub fn start(folder: &Path, name: &str, script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> Self {
-        let path = folder.join(name);
+    /// Listens at `directory/name`.
+    pub fn start(dir: &Path, name: &str, script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> Self {
+        let path = dir.join(name);
         let listener = tokio::net::UnixListener::bind(&path).expect("the socket is free");
         let play = Play::new(script);
         let asked = play.asked.clone();

@@ -68,8 +68,8 @@ async fn the_pinned_ca_is_believed_under_any_name_and_gets_a_proof_instead_of_th
     let ca = Ca::new();
     let master = https(&ca, "master-1.cluster.saltern").await;
     let pin = format!("--ca-fingerprint={}", ca.fingerprint());
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("token");
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("token");
     std::fs::write(&file, "s3cret\n").expect("written");
     let token = format!("--token-file={}", file.display());
     saltern(&[&master.url, &pin, &token, "key", "list"]).await.is(0, EMPTY);
@@ -94,8 +94,8 @@ async fn another_ca_is_refused_before_anything_is_said() {
 #[tokio::test]
 async fn a_ca_file_is_believed_for_the_names_in_the_certificate() {
     let ca = Ca::new();
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("ca.pem");
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("ca.pem");
     std::fs::write(&file, ca.0.pem()).expect("written");
     let trust = format!("--ca-file={}", file.display());
     let right = https(&ca, "127.0.0.1").await;

@@ -46,10 +46,10 @@ pub fn script(
 
 /// Runs a command for web-a and web-b, whose events are these.
 async fn run(events: Vec<Value>, arguments: &[&str]) -> Ended {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let stream = move || Reply::Events(events.clone(), Then::End);
     let master =
-        Master::start(folder.path(), "m1", script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")));
+        Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")));
     let server = master.server();
     saltern(&[&[server.as_str(), "run"], arguments].concat()).await
 }
@@ -108,8 +108,8 @@ async fn json_is_one_document_and_ndjson_one_line_a_minion() {
 
 #[tokio::test]
 async fn nothing_matched_is_2_and_says_that_nothing_was_sent() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let master = Master::start(folder.path(), "m1", |_| refuse("no_match", "no accepted minion matches nope*"));
+    let dir = tempfile::tempdir().expect("a directory");
+    let master = Master::start(dir.path(), "m1", |_| refuse("no_match", "no accepted minion matches nope*"));
     saltern(&[&master.server(), "run", "nope*", "test.ping"])
         .await
         .is(2, "")
@@ -118,14 +118,14 @@ async fn nothing_matched_is_2_and_says_that_nothing_was_sent() {
 
 #[tokio::test]
 async fn who_does_not_return_is_named_with_the_reason() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
     let record = || {
         let missing = json!([{"minion": "web-b", "state": "waiting", "reason": "disconnected since 00:06"}]);
         let view = json!({"return": true, "retcode": 0, "success": true, "state": "returned", "master": "m1", "duration_ms": 3});
         job(json!({"web-a": view}), missing)
     };
-    let master = Master::start(folder.path(), "m1", script(&["web-a", "web-b"], stream, record));
+    let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, record));
     let server = master.server();
     let ended = saltern(&[&server, "run", "-t", "1", "*", "test.ping"]).await;
     ended.is(3, "web-a:\n    True\nweb-b:\n    Minion did not return. [disconnected since 00:06]\n");
@@ -140,7 +140,7 @@ async fn who_does_not_return_is_named_with_the_reason() {
 
 #[tokio::test]
 async fn a_return_that_the_stream_did_not_tell_is_found_in_the_record() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0), done()], Then::End);
     let record = || {
         let view = json!({
@@ -148,7 +148,7 @@ async fn a_return_that_the_stream_did_not_tell_is_found_in_the_record() {
         });
         job(json!({"web-b": view}), json!([]))
     };
-    let master = Master::start(folder.path(), "m1", script(&["web-a", "web-b"], stream, record));
+    let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, record));
     saltern(&[&master.server(), "run", "*", "test.ping"]).await.is(0, "web-a:\n    True\nweb-b:\n    late\n");
 }
 

@@ -14,7 +14,7 @@ systemd-sysusers /opt/units/saltern.sysusers
 systemd-tmpfiles --create /opt/units/*.tmpfiles
 systemctl daemon-reload
 
-# The reference Salt and its Python may lie in a home folder, which the master's unit hides.
+# The reference Salt and its Python may lie in a home directory, which the master's unit hides.
 echo /opt/python/lib > /etc/ld.so.conf.d/python.conf
 ldconfig
 /opt/python/bin/python3 -m venv --without-pip /opt/venv

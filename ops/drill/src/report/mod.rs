@@ -1,8 +1,8 @@
-//! What is kept of a drill: one folder a run, with a page for people, a document for programs, a file for continuous
+//! What is kept of a drill: one directory a run, with a page for people, a document for programs, a file for continuous
 //! integration, and the notes that all three were made of.
 //!
 //! ```text
-//!   FOLDER/20261123-180000-leader-crash-0a1b2c/{report.html, report.json, junit.xml, notes.ndjson}
+//!   DIR/20261123-180000-leader-crash-0a1b2c/{report.html, report.json, junit.xml, notes.ndjson}
 //! ```
 //!
 //! **Invariants.** A report says nothing that does not follow from the notes and from what the masters said of themselves. A page
@@ -134,7 +134,7 @@ impl Report {
         off.into()
     }
 
-    /// The name of its folder, and of what masters keep of it: reports are sorted by it.
+    /// The name of its directory, and of what masters keep of it: reports are sorted by it.
     pub fn name(&self) -> String {
         let digits: String = self.started.chars().filter(char::is_ascii_digit).collect();
         let (day, moment) = digits.split_at_checked(8).unwrap_or((digits.as_str(), "0"));
@@ -190,10 +190,10 @@ impl Report {
     }
 }
 
-/// Writes everything down, in a folder of its own within `reports`. Gives the folder.
+/// Writes everything down, in a directory of its own within `reports`. Gives the directory.
 pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<PathBuf> {
-    let folder = reports.join(report.name());
-    std::fs::create_dir_all(&folder)?;
+    let dir = reports.join(report.name());
+    std::fs::create_dir_all(&dir)?;
     let document = serde_json::to_string_pretty(report).map_err(io::Error::other)?;
     let mut lines = String::new();
     for note in notes {
@@ -206,11 +206,11 @@ pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<Path
         ("junit.xml", junit::text(report)),
         ("notes.ndjson", lines),
     ] {
-        let part = folder.join(format!("{name}.part"));
+        let part = dir.join(format!("{name}.part"));
         std::fs::write(&part, text)?;
-        std::fs::rename(&part, folder.join(name))?;
+        std::fs::rename(&part, dir.join(name))?;
     }
-    Ok(folder)
+    Ok(dir)
 }
 
 /// Reads every report in `reports`, oldest first. What is none is passed over.

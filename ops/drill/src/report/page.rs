@@ -236,7 +236,7 @@ fn previous_run(report: &Report) -> Markup {
     let Some(previous) = &report.previous else {
         return html! {
             p class="soft" {
-                "This scenario was not run on this cluster before, as far as this folder tells."
+                "This scenario was not run on this cluster before, as far as this directory tells."
             }
         };
     };

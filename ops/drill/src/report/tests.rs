@@ -97,18 +97,18 @@ fn junit_has_a_case_for_each_objective() {
 
 #[test]
 fn what_is_written_is_read_back_and_compared_with() {
-    let folder = tempfile::tempdir().expect("a folder");
-    assert_eq!(previous(folder.path(), "leader-crash", "prod"), None);
-    let written = write(folder.path(), &report(None), &notes()).expect("written");
+    let dir = tempfile::tempdir().expect("a directory");
+    assert_eq!(previous(dir.path(), "leader-crash", "prod"), None);
+    let written = write(dir.path(), &report(None), &notes()).expect("written");
     for name in ["report.html", "report.json", "junit.xml", "notes.ndjson"] {
         assert!(written.join(name).exists(), "{name}");
     }
-    std::fs::create_dir(folder.path().join("nothing")).expect("made");
-    let found = all(folder.path());
+    std::fs::create_dir(dir.path().join("nothing")).expect("made");
+    let found = all(dir.path());
     assert_eq!((found.len(), &found[0].1), (1, &report(None)));
-    let before = previous(folder.path(), "leader-crash", "prod").expect("there is one");
+    let before = previous(dir.path(), "leader-crash", "prod").expect("there is one");
     assert_eq!((before.verdict.as_str(), before.write_gap_ms), ("pass", 900));
-    assert_eq!(previous(folder.path(), "leader-crash", "other"), None, "of another cluster");
+    assert_eq!(previous(dir.path(), "leader-crash", "other"), None, "of another cluster");
     let mut next = report(None);
     next.previous = Some(before);
     assert!(page::page(&next, &notes()).contains("2026-11-23T18:00:00Z, on the same configuration"));

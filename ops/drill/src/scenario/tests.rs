@@ -10,8 +10,8 @@ fn every_shipped_scenario_parses_bears_its_name_and_states_objectives() {
         assert!(scenario.hypothesis.len() > 40 && !scenario.title.is_empty(), "{name} says what it expects");
         assert_eq!((scenario.objectives.lost, scenario.objectives.duplicated), (0, 0), "{name}");
     }
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-    let files = std::fs::read_dir(folder).expect("the folder").flatten();
+    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let files = std::fs::read_dir(dir).expect("the directory").flatten();
     let yaml = files.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "yaml")).count();
     assert_eq!(yaml, SHIPPED.len(), "every file is shipped");
 }

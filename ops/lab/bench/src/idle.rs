@@ -26,8 +26,8 @@ pub struct Arguments {
 
 /// Measures and writes the figures, master by master: processor, proportional set size, and wake-ups by the name of the thread.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
-    let plan = Plan { masters: 3, minions: MINIONS, folder: folder.path().to_path_buf(), ..Plan::default() };
+    let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
+    let plan = Plan { masters: 3, minions: MINIONS, dir: dir.path().to_path_buf(), ..Plan::default() };
     let cluster = Cluster::bring_up(plan, &mut |what| eprintln!("… {what}")).await?;
     let masters: Vec<_> = cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref()).collect();
     tokio::time::sleep(SETTLE).await;

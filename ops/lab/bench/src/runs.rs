@@ -19,8 +19,8 @@ use tempfile::TempDir;
 
 const MASTERS: usize = 3;
 
-/// Files in each folder of the generated tree.
-const PER_FOLDER: usize = 100;
+/// Files in each directory of the generated tree.
+const PER_DIR: usize = 100;
 
 /// One template of the pillar: an import, a lookup by grain, a loop and a condition.
 const PILLAR_TEMPLATE: &str = "{% from 'map.jinja' import defaults %}
@@ -60,7 +60,7 @@ pub struct Arguments {
 /// Three masters, one minion, and a tree that they have.
 struct Testbed<'a> {
     cluster: Cluster,
-    folder: TempDir,
+    dir: TempDir,
     arguments: &'a Arguments,
 }
 
@@ -114,12 +114,12 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
 
 impl<'a> Testbed<'a> {
     async fn up(arguments: &'a Arguments) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
         let master_extra = format!("connections_per_address_max: {}\n", 100 + arguments.minions * 4);
-        let plan = Plan { masters: MASTERS, minions: 1, folder: folder.path().into(), master_extra, ..Plan::default() };
-        let testbed = Self { cluster: Cluster::bring_up(plan, &mut |_| {}).await?, folder, arguments };
+        let plan = Plan { masters: MASTERS, minions: 1, dir: dir.path().into(), master_extra, ..Plan::default() };
+        let testbed = Self { cluster: Cluster::bring_up(plan, &mut |_| {}).await?, dir, arguments };
         for at in 0..arguments.files {
-            testbed.write(&format!("salt/part-{}/file-{at}", at / PER_FOLDER), &format!("line {at}\n").repeat(40))?;
+            testbed.write(&format!("salt/part-{}/file-{at}", at / PER_DIR), &format!("line {at}\n").repeat(40))?;
         }
         testbed.write("salt/line.sls", &format!("/line: {{file.managed: [source: 'salt://{CHANGED}']}}"))?;
         testbed.write_three("salt")?;
@@ -165,7 +165,7 @@ impl<'a> Testbed<'a> {
     fn stock_salt(&self) -> anyhow::Result<f64> {
         self.write_three("stock/tree")?;
         let output = peer::script("salt").arg(self.path("stock")).arg("1").stderr(Stdio::inherit()).output();
-        let output = output.context("ops/lab/bench/peers/salt: run this in the top folder of the clone")?;
+        let output = output.context("ops/lab/bench/peers/salt: run this in the top directory of the clone")?;
         let said = String::from_utf8(output.stdout)?;
         Ok(said.split(' ').nth(1).context("ops/lab/bench/peers/salt gave no figure")?.parse()?)
     }
@@ -209,7 +209,7 @@ impl<'a> Testbed<'a> {
     }
 
     fn path(&self, path: &str) -> PathBuf {
-        self.folder.path().join(path)
+        self.dir.path().join(path)
     }
 
     fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
 //! `ops/bench states`: a run with nothing to change, the rendering of many SLS, and a minion's memory after a run.
 //!
 //! **Invariants.** Times are those of whole `salt-call` processes, start included. A time counts only if the run gave all its
-//! states and changed none. Only a temporary folder is written to: the packages that are asked for are installed already.
+//! states and changed none. Only a temporary directory is written to: the packages that are asked for are installed already.
 
 use super::Output;
 use super::figure::{Aim, Figure, Side};
@@ -52,7 +52,7 @@ pub struct Arguments {
     /// Measure stock Salt too, which jepsen/salt/setup installs
     #[arg(long)]
     peers: bool,
-    /// A folder of public formulas, which are rendered besides the generated tree
+    /// A directory of public formulas, which are rendered besides the generated tree
     #[arg(long, env = "SALTERN_FORMULAS")]
     formulas: Option<PathBuf>,
     /// How figures are written
@@ -63,32 +63,32 @@ pub struct Arguments {
 /// Measures, writing each figure as it is known.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let temporary = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
-    let folder = temporary.path();
-    let roots = lay_out(folder)?;
+    let dir = temporary.path();
+    let roots = lay_out(dir)?;
     let put = |name: &str, value, unit, aim: Option<(Side, f64)>| {
         let aim = aim.map(|(side, limit)| Aim::new(side, limit, value));
         Figure { aim, ..Figure::new(name, value, unit) }.print(arguments.output);
     };
-    let ours = unchanged_run(salt_call(folder)?)?;
+    let ours = unchanged_run(salt_call(dir)?)?;
     put("states_200_unchanged_ms", ours * 1e3, "ms", None);
     if arguments.peers {
-        let theirs = unchanged_run(stock_salt_call(folder)?)?;
+        let theirs = unchanged_run(stock_salt_call(dir)?)?;
         Figure::new("states_200_unchanged_ms", theirs * 1e3, "ms").of_peer("salt", ours * 1e3).print(arguments.output);
         put("states_200_times_faster", theirs / ours, "x", Some((Side::AtLeast, 30.0)));
     }
-    let (seconds, names) = timed(salt_call(folder)?.arg("state.show_states"))?;
+    let (seconds, names) = timed(salt_call(dir)?.arg("state.show_states"))?;
     ensure!(names.as_array().map(Vec::len) == Some(SLS), "not all SLS were compiled: {names}");
     put("compile_1000_generated_sls_s", seconds, "s", Some((Side::AtMost, 5.0)));
     if let Some(formulas) = &arguments.formulas {
-        put("compile_1000_formula_sls_s", compile_formulas(folder, formulas)?, "s", Some((Side::AtMost, 5.0)));
+        put("compile_1000_formula_sls_s", compile_formulas(dir, formulas)?, "s", Some((Side::AtMost, 5.0)));
     }
-    put("minion_after_run_pss_mib", memory_after_run(folder, roots).await?, "MiB", Some((Side::AtMost, 20.0)));
+    put("minion_after_run_pss_mib", memory_after_run(dir, roots).await?, "MiB", Some((Side::AtMost, 20.0)));
     Ok(())
 }
 
 /// Writes the tree and both configurations, and gives the lines that those share.
-fn lay_out(folder: &Path) -> anyhow::Result<String> {
-    let (tree, shown) = (folder.join("salt"), folder.display());
+fn lay_out(dir: &Path) -> anyhow::Result<String> {
+    let (tree, shown) = (dir.join("salt"), dir.display());
     let listed =
         Command::new("dpkg-query").args(["-Wf", "${db:Status-Abbrev}${Package}\n"]).output().context("dpkg-query")?;
     let listed = String::from_utf8(listed.stdout)?;
@@ -107,22 +107,22 @@ fn lay_out(folder: &Path) -> anyhow::Result<String> {
     (0..SLS).try_for_each(|at| fs::write(tree.join(format!("parts/app{at}.sls")), PART))?;
     let roots =
         format!("file_client: local\nfile_roots: {{base: [{shown}/salt]}}\npillar_roots: {{base: [{shown}/pillar]}}\n");
-    fs::write(folder.join("minion.yaml"), format!("{roots}id: bench\ndata_dir: {shown}/data\n"))?;
-    fs::write(folder.join("minion"), format!("{roots}id: bench\nroot_dir: {shown}/stock\n"))?;
+    fs::write(dir.join("minion.yaml"), format!("{roots}id: bench\ndata_dir: {shown}/data\n"))?;
+    fs::write(dir.join("minion"), format!("{roots}id: bench\nroot_dir: {shown}/stock\n"))?;
     Ok(roots)
 }
 
-fn salt_call(folder: &Path) -> anyhow::Result<Command> {
+fn salt_call(dir: &Path) -> anyhow::Result<Command> {
     let mut command = Command::new(Binaries::find()?.cli);
-    command.arg0("salt-call").env("SALTERN_MINION_CONFIG", folder.join("minion.yaml")).args(["--local", "--out=json"]);
+    command.arg0("salt-call").env("SALTERN_MINION_CONFIG", dir.join("minion.yaml")).args(["--local", "--out=json"]);
     Ok(command)
 }
 
-fn stock_salt_call(folder: &Path) -> anyhow::Result<Command> {
+fn stock_salt_call(dir: &Path) -> anyhow::Result<Command> {
     let setup = Command::new("jepsen/salt/setup").stderr(Stdio::inherit()).output().context("jepsen/salt/setup")?;
     ensure!(setup.status.success(), "stock Salt could not be installed");
     let mut command = Command::new(Path::new(String::from_utf8(setup.stdout)?.trim()).with_file_name("salt-call"));
-    command.arg("-c").arg(folder).args(["--local", "--out=json"]);
+    command.arg("-c").arg(dir).args(["--local", "--out=json"]);
     Ok(command)
 }
 
@@ -157,8 +157,8 @@ fn unchanged_run(mut command: Command) -> anyhow::Result<f64> {
 }
 
 /// Seconds for [`SLS`] files of formulas: all formulas as one run, in new processes until so many files have given states.
-fn compile_formulas(folder: &Path, formulas: &Path) -> anyhow::Result<f64> {
-    let (mut command, mut names) = (salt_call(folder)?, Vec::new());
+fn compile_formulas(dir: &Path, formulas: &Path) -> anyhow::Result<f64> {
+    let (mut command, mut names) = (salt_call(dir)?, Vec::new());
     for formula in fs::read_dir(formulas)?.flatten().filter(|entry| entry.path().join("FORMULA").exists()) {
         let main = fs::read_dir(formula.path())?.flatten().find(|child| child.path().join("init.sls").exists());
         names.extend(main.map(|main| main.file_name().to_string_lossy().into_owned()));
@@ -175,8 +175,8 @@ fn compile_formulas(folder: &Path, formulas: &Path) -> anyhow::Result<f64> {
 }
 
 /// MiB of a minion that has had the run as a job from its master.
-async fn memory_after_run(folder: &Path, roots: String) -> anyhow::Result<f64> {
-    let plan = Plan { masters: 1, minions: 1, folder: folder.join("fleet"), minion_extra: roots, ..Plan::default() };
+async fn memory_after_run(dir: &Path, roots: String) -> anyhow::Result<f64> {
+    let plan = Plan { masters: 1, minions: 1, dir: dir.join("fleet"), minion_extra: roots, ..Plan::default() };
     let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
     let job = jobs::for_all("state.apply", &["unchanged".into()]);
     let view = jobs::run(&mut cluster.client(0), &job, Duration::from_secs(120)).await?;

@@ -1,4 +1,4 @@
-//! From an empty folder to a cluster that runs commands: initialised, joined, minions accepted and connected.
+//! From an empty directory to a cluster that runs commands: initialised, joined, minions accepted and connected.
 //!
 //! Every step waits for what the masters say, with one deadline, and fails with the name and log of the process that ended or
 //! the condition that did not come true.

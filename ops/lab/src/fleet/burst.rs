@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Jobs that count their starts.
 pub struct Burst {
-    folder: PathBuf,
+    dir: PathBuf,
     seconds: f64,
     /// The jobs that were acknowledged, in order; a job's number is its place.
     pub submitted: Vec<Submitted>,
@@ -54,10 +54,10 @@ impl Tally {
 }
 
 impl Burst {
-    /// Jobs that run for `seconds` each and leave their marks in `folder`, which is made.
-    pub fn new(folder: &Path, seconds: f64) -> std::io::Result<Self> {
-        std::fs::create_dir_all(folder)?;
-        Ok(Self { folder: folder.into(), seconds, submitted: Vec::new() })
+    /// Jobs that run for `seconds` each and leave their marks in `dir`, which is made.
+    pub fn new(dir: &Path, seconds: f64) -> std::io::Result<Self> {
+        std::fs::create_dir_all(dir)?;
+        Ok(Self { dir: dir.into(), seconds, submitted: Vec::new() })
     }
 
     /// Submits the next job for all minions.
@@ -70,7 +70,7 @@ impl Burst {
         let number = self.submitted.len();
         let script = format!(
             "mktemp -p '{}' job-{number}.${MEMBER_VARIABLE}.XXXXXX >/dev/null && sleep {} && echo done {number}",
-            self.folder.display(),
+            self.dir.display(),
             self.seconds
         );
         let job = jobs::job(TargetKind::Glob, target, "cmd.run", &[Value::String(script)]);
@@ -123,7 +123,7 @@ impl Burst {
     /// How often each job was started on each minion.
     pub fn starts(&self) -> BTreeMap<(usize, String), usize> {
         let mut starts = BTreeMap::new();
-        for entry in std::fs::read_dir(&self.folder).into_iter().flatten().flatten() {
+        for entry in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let mut parts = name.strip_prefix("job-").unwrap_or_default().split('.');
             let (Some(Ok(number)), Some(minion)) = (parts.next().map(str::parse::<usize>), parts.next()) else {
@@ -141,12 +141,12 @@ mod tests {
 
     #[test]
     fn starts_are_read_from_the_disk() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let burst = Burst::new(folder.path(), 0.1).expect("it can be made");
+        let dir = tempfile::tempdir().expect("a directory");
+        let burst = Burst::new(dir.path(), 0.1).expect("it can be made");
         for name in
             ["job-0.minion-1.aaaaaa", "job-0.minion-2.bbbbbb", "job-7.minion-1.cccccc", "job-7.minion-1.dddddd", "x"]
         {
-            std::fs::write(folder.path().join(name), "").expect("a mark");
+            std::fs::write(dir.path().join(name), "").expect("a mark");
         }
         let starts = burst.starts();
         assert_eq!(starts.get(&(0, "minion-1".into())), Some(&1));

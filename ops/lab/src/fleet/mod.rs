@@ -1,8 +1,8 @@
-//! A whole cluster of real processes on loopback, in one folder: for the demo, for benchmarks and for tests.
+//! A whole cluster of real processes on loopback, in one directory: for the demo, for benchmarks and for tests.
 //!
 //! ```text
-//!   folder/master-1/{master.yaml, data/, master.sock, log}     127.A.B.1:4505 4506 4510 4511
-//!   folder/minion-1/{minion.yaml, data/, log}
+//!   directory/master-1/{master.yaml, data/, master.sock, log}     127.A.B.1:4505 4506 4510 4511
+//!   directory/minion-1/{minion.yaml, data/, log}
 //! ```
 //!
 //! Every member has an environment of its own ([`Master::environment`], [`Minion::environment`]), which its next start takes.
@@ -37,8 +37,8 @@ pub const REGION: &str = "local";
 /// Fleets that this process has laid out.
 static FLEETS: AtomicU32 = AtomicU32::new(0);
 
-/// What stands for a member's own folder in [`Plan::environment`].
-pub const FOLDER_PLACEHOLDER: &str = "{folder}";
+/// What stands for a member's own directory in [`Plan::environment`].
+pub const DIR_PLACEHOLDER: &str = "{dir}";
 
 /// Environment variables of a member, by name.
 pub type Environment = BTreeMap<String, String>;
@@ -55,14 +55,14 @@ pub struct Plan {
     /// How far the regions are from each other: the masters speak through a [`Relay`] then.
     pub distances: Option<Distances>,
     /// Where everything is kept; made by the caller and empty.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// Lines for every master's configuration.
     pub master_extra: String,
     /// The limit of each master's memory (`RLIMIT_DATA`), in bytes.
     pub master_data_bytes_max: Option<u64>,
     /// Lines for every minion's configuration.
     pub minion_extra: String,
-    /// Environment variables of every member; [`FOLDER_PLACEHOLDER`] in a value becomes the member's folder.
+    /// Environment variables of every member; [`DIR_PLACEHOLDER`] in a value becomes the member's directory.
     pub environment: Environment,
     /// What the members run; what stands beside this program if it is not said.
     pub programs: Option<Binaries>,
@@ -72,10 +72,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The environment that a member in `folder` begins with.
-    fn environment_of(&self, folder: &Path) -> Environment {
-        let folder = folder.display().to_string();
-        let own = |(name, value): (&String, &String)| (name.clone(), value.replace(FOLDER_PLACEHOLDER, &folder));
+    /// The environment that a member in `dir` begins with.
+    fn environment_of(&self, dir: &Path) -> Environment {
+        let dir = dir.display().to_string();
+        let own = |(name, value): (&String, &String)| (name.clone(), value.replace(DIR_PLACEHOLDER, &dir));
         self.environment.iter().map(own).collect()
     }
 }
@@ -112,8 +112,8 @@ pub struct Master {
     pub name: String,
     /// Its address.
     pub address: Ipv4Addr,
-    /// Its folder.
-    pub folder: PathBuf,
+    /// Its directory.
+    pub dir: PathBuf,
     /// Its region label.
     pub region: String,
     /// Environment variables for its next start.
@@ -125,17 +125,17 @@ pub struct Master {
 impl Master {
     /// Its configuration file.
     pub fn config(&self) -> PathBuf {
-        self.folder.join("master.yaml")
+        self.dir.join("master.yaml")
     }
 
-    /// Its data folder.
+    /// Its data directory.
     pub fn data(&self) -> PathBuf {
-        self.folder.join("data")
+        self.dir.join("data")
     }
 
     /// The unix socket of its API.
     pub fn socket(&self) -> PathBuf {
-        self.folder.join("master.sock")
+        self.dir.join("master.sock")
     }
 }
 
@@ -144,8 +144,8 @@ impl Master {
 pub struct Minion {
     /// Its id.
     pub id: String,
-    /// Its folder.
-    pub folder: PathBuf,
+    /// Its directory.
+    pub dir: PathBuf,
     /// Environment variables for its next start.
     pub environment: Environment,
     /// The process, while it is meant to run.
@@ -155,12 +155,12 @@ pub struct Minion {
 impl Minion {
     /// Its configuration file.
     pub fn config(&self) -> PathBuf {
-        self.folder.join("minion.yaml")
+        self.dir.join("minion.yaml")
     }
 
-    /// Its data folder.
+    /// Its data directory.
     pub fn data(&self) -> PathBuf {
-        self.folder.join("data")
+        self.dir.join("data")
     }
 }
 
@@ -179,7 +179,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Lays out the folders and picks addresses and ports; nothing is started.
+    /// Lays out the directories and picks addresses and ports; nothing is started.
     pub fn lay_out(plan: Plan) -> Result<Self, FleetError> {
         let binaries = plan.programs.clone().map_or_else(Binaries::find, Ok)?;
         let network = ports::network_of(std::process::id(), FLEETS.fetch_add(1, Ordering::Relaxed));
@@ -188,17 +188,17 @@ impl Fleet {
         let regions = if plan.regions.is_empty() { vec![REGION.to_owned()] } else { plan.regions.clone() };
         let masters = (1..=plan.masters).map(|number| {
             let name = format!("master-{number}");
-            let folder = plan.folder.join(&name);
+            let dir = plan.dir.join(&name);
             let region = regions[(number - 1) % regions.len()].clone();
-            let environment = plan.environment_of(&folder);
+            let environment = plan.environment_of(&dir);
             let address = plan.addresses.get(number - 1).copied().unwrap_or_else(|| ports::host_of(network, number));
-            Master { name, address, folder, region, environment, process: None }
+            Master { name, address, dir, region, environment, process: None }
         });
         let minions = (1..=plan.minions).map(|number| {
             let id = format!("minion-{number}");
-            let folder = plan.folder.join(&id);
-            let environment = plan.environment_of(&folder);
-            Minion { id, folder, environment, process: None }
+            let dir = plan.dir.join(&id);
+            let environment = plan.environment_of(&dir);
+            Minion { id, dir, environment, process: None }
         });
         let (masters, minions) = (masters.collect(), minions.collect());
         let mut fleet = Self { binaries, ports, relay: None, masters, minions, plan };
@@ -224,7 +224,7 @@ impl Fleet {
         let are_near = self.relay.is_none() && self.masters.iter().all(|master| master.address.is_loopback());
         let profile = if are_near && !self.plan.master_extra.contains("profile:") { "profile: lan\n" } else { "" };
         for master in &self.masters {
-            make_folder(&master.folder)?;
+            make_dir(&master.dir)?;
             let text = format!(
                 "id: {}\ninterface: {}\npublish_port: {}\nret_port: {}\nmesh_port: {}\napi_port: {}\ndata_dir: {}\n\
                  socket: {}\nregion: {}\nzone: {}\nmesh_advertise: {}\n{profile}{}",
@@ -263,12 +263,12 @@ impl Fleet {
 
     /// The root key that `init` writes, with its passphrase, as commands of `saltern-master` take it.
     pub fn root_key(&self) -> [String; 4] {
-        let file = self.plan.folder.join("root.key").display().to_string();
+        let file = self.plan.dir.join("root.key").display().to_string();
         ["--root-key".into(), file, "--passphrase-file".into(), self.passphrase_file().display().to_string()]
     }
 
     fn passphrase_file(&self) -> PathBuf {
-        self.plan.folder.join("passphrase")
+        self.plan.dir.join("passphrase")
     }
 
     /// Gives a master its credentials with a join token.
@@ -289,7 +289,7 @@ impl Fleet {
             arguments.splice(0..0, [format!("--data={bytes}"), program.display().to_string()]);
             program = Path::new("prlimit");
         }
-        let process = Process::start(&master.name, program, &arguments, &master.folder, &master.environment)?;
+        let process = Process::start(&master.name, program, &arguments, &master.dir, &master.environment)?;
         master.process = Some(process);
         Ok(())
     }
@@ -297,7 +297,7 @@ impl Fleet {
     /// Writes a minion's configuration: every master in an order that starts at another one for each minion.
     pub fn write_minion(&self, number: usize, ca_fingerprint: &str) -> Result<(), FleetError> {
         let minion = &self.minions[number];
-        make_folder(&minion.folder)?;
+        make_dir(&minion.dir)?;
         let mut text = format!("id: {}\nmaster:\n", minion.id);
         for step in 0..self.masters.len() {
             let master = &self.masters[(number + step) % self.masters.len()];
@@ -314,7 +314,7 @@ impl Fleet {
         let minion = &mut self.minions[number];
         let arguments = ["run".into(), "-c".into(), minion.config().display().to_string()];
         let program = &self.binaries.minion;
-        let process = Process::start(&minion.id, program, &arguments, &minion.folder, &minion.environment)?;
+        let process = Process::start(&minion.id, program, &arguments, &minion.dir, &minion.environment)?;
         minion.process = Some(process);
         Ok(())
     }
@@ -350,12 +350,12 @@ impl Drop for Fleet {
         self.masters.clear();
         for minion in &mut self.minions {
             minion.process = None;
-            process::kill_all_of(&minion.folder);
+            process::kill_all_of(&minion.dir);
         }
     }
 }
 
-fn make_folder(path: &Path) -> Result<(), FleetError> {
+fn make_dir(path: &Path) -> Result<(), FleetError> {
     std::fs::create_dir_all(path).map_err(|source| FleetError::File { path: path.into(), source })
 }
 

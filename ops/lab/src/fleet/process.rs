@@ -12,8 +12,8 @@ use std::time::Duration;
 /// Environment variable in which every process of a fleet finds its own name, and hands it on to what it starts.
 pub const MEMBER_VARIABLE: &str = "SALTERN_FLEET_MEMBER";
 
-/// Environment variable with the folder of the process that started it, so that what a process left behind can be found.
-pub const FOLDER_VARIABLE: &str = "SALTERN_FLEET_DIR";
+/// Environment variable with the directory of the process that started it, so that what a process left behind can be found.
+pub const DIR_VARIABLE: &str = "SALTERN_FLEET_DIR";
 
 /// Bytes of a log's end that an error shows.
 const LOG_TAIL_BYTES: usize = 2_000;
@@ -64,22 +64,22 @@ pub struct Ending {
 }
 
 impl Process {
-    /// Starts `program` with `environment` beside what this process has; what it prints is appended to `folder/log`.
+    /// Starts `program` with `environment` beside what this process has; what it prints is appended to `directory/log`.
     pub fn start(
         name: &str,
         program: &Path,
         arguments: &[String],
-        folder: &Path,
+        dir: &Path,
         environment: &Environment,
     ) -> Result<Self, ProcessError> {
-        let log = folder.join("log");
+        let log = dir.join("log");
         let start = || {
             let out = File::options().create(true).append(true).open(&log)?;
             let log_from = out.metadata()?.len();
             let err = out.try_clone()?;
             let mut command = Command::new(program);
-            command.args(arguments).envs(environment).env(MEMBER_VARIABLE, name).env(FOLDER_VARIABLE, folder);
-            command.env("SALTERN_PASS_ENVIRONMENT", format!("{MEMBER_VARIABLE},{FOLDER_VARIABLE}"));
+            command.args(arguments).envs(environment).env(MEMBER_VARIABLE, name).env(DIR_VARIABLE, dir);
+            command.env("SALTERN_PASS_ENVIRONMENT", format!("{MEMBER_VARIABLE},{DIR_VARIABLE}"));
             let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn()?;
             Ok((child, log_from))
         };
@@ -220,16 +220,16 @@ fn tail(path: &Path) -> String {
     String::from_utf8_lossy(&bytes[start..]).into_owned()
 }
 
-/// Kills whatever still runs for the member in `folder`: the process itself, its jobs and their supervisors. Gives how many
+/// Kills whatever still runs for the member in `dir`: the process itself, its jobs and their supervisors. Gives how many
 /// processes that were.
-pub fn kill_all_of(folder: &Path) -> usize {
+pub fn kill_all_of(dir: &Path) -> usize {
     let Ok(processes) = procfs::process::all_processes() else { return 0 };
 
     let mut killed = 0;
     for process in processes.flatten() {
         let Ok(environment) = process.environ() else { continue };
-        let value = environment.get(OsStr::new(FOLDER_VARIABLE));
-        let is_ours = value.is_some_and(|value| value.as_os_str() == folder.as_os_str());
+        let value = environment.get(OsStr::new(DIR_VARIABLE));
+        let is_ours = value.is_some_and(|value| value.as_os_str() == dir.as_os_str());
         if is_ours && let Some(pid) = Pid::from_raw(process.pid) {
             // The process may have ended since it was listed.
             killed += usize::from(kill_process(pid, Signal::KILL).is_ok());

@@ -4,7 +4,7 @@
 //! each order. Figures are asked for anew each time: old ones would show a condition that is over as met.
 
 use super::bring_up::Cluster;
-use super::process::{FOLDER_VARIABLE, MEMBER_VARIABLE};
+use super::process::{DIR_VARIABLE, MEMBER_VARIABLE};
 use saltern_wire::testing::swarm::{Done, Event, Figures, Line};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -65,8 +65,8 @@ pub struct SwarmPlan {
     pub count: usize,
     /// Processes; as many as it takes if it is not said.
     pub workers: Option<usize>,
-    /// Its folder, made if need be.
-    pub folder: PathBuf,
+    /// Its directory, made if need be.
+    pub dir: PathBuf,
     /// Sessions of masters, `HOST:PORT`.
     pub masters: Vec<String>,
     /// What it pins.
@@ -81,7 +81,7 @@ pub struct SwarmPlan {
 pub struct Swarm {
     child: Child,
     stdin: Option<ChildStdin>,
-    folder: PathBuf,
+    dir: PathBuf,
     events: mpsc::UnboundedReceiver<Event>,
     answers: mpsc::UnboundedReceiver<Result<Done, String>>,
     reader: JoinHandle<()>,
@@ -90,19 +90,19 @@ pub struct Swarm {
 impl Swarm {
     /// Starts it. Nothing is waited for.
     pub fn start(wanted: &SwarmPlan) -> Result<Self, SwarmError> {
-        std::fs::create_dir_all(&wanted.folder)?;
-        let config = wanted.folder.join("minion.yaml");
+        std::fs::create_dir_all(&wanted.dir)?;
+        let config = wanted.dir.join("minion.yaml");
         std::fs::write(&config, &wanted.extra)?;
-        let log = File::options().create(true).append(true).open(wanted.folder.join("log"))?;
+        let log = File::options().create(true).append(true).open(wanted.dir.join("log"))?;
         let mut command = Command::new(&wanted.program);
         command.args(["--events", "--every", "60", "-c"]).arg(&config);
         command.args(["--count", &wanted.count.to_string(), "--per-second", &wanted.per_second.to_string()]);
         command.args(["--master", &wanted.masters.join(","), "--ca-fingerprint", &wanted.ca_fingerprint]);
-        command.arg("--data-dir").arg(wanted.folder.join("data")).arg("--roots").arg(wanted.folder.join("roots"));
+        command.arg("--data-dir").arg(wanted.dir.join("data")).arg("--roots").arg(wanted.dir.join("roots"));
         if let Some(workers) = wanted.workers {
             command.args(["--workers", &workers.to_string()]);
         }
-        command.env(MEMBER_VARIABLE, "swarm").env(FOLDER_VARIABLE, &wanted.folder);
+        command.env(MEMBER_VARIABLE, "swarm").env(DIR_VARIABLE, &wanted.dir);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).kill_on_drop(true);
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
@@ -122,18 +122,18 @@ impl Swarm {
                 }
             }
         });
-        Ok(Self { child, stdin, folder: wanted.folder.clone(), events, answers, reader })
+        Ok(Self { child, stdin, dir: wanted.dir.clone(), events, answers, reader })
     }
 
     /// Starts `count` minions in one worker at the masters of `cluster`, accepts their keys, and waits until all work.
-    pub async fn attach(cluster: &Cluster, folder: PathBuf, count: usize, extra: &str) -> anyhow::Result<Self> {
+    pub async fn attach(cluster: &Cluster, dir: PathBuf, count: usize, extra: &str) -> anyhow::Result<Self> {
         let fleet = &cluster.fleet;
         let session = fleet.ports().session;
         let mut swarm = Self::start(&SwarmPlan {
             program: fleet.binaries().swarm.clone(),
             count,
             workers: Some(1),
-            folder,
+            dir,
             masters: fleet.masters.iter().map(|master| format!("{}:{session}", master.address)).collect(),
             ca_fingerprint: cluster.ca_fingerprint.clone(),
             extra: extra.into(),
@@ -215,7 +215,7 @@ impl Swarm {
     }
 
     fn ended(&self) -> SwarmError {
-        SwarmError::Ended(tail(&self.folder.join("log")))
+        SwarmError::Ended(tail(&self.dir.join("log")))
     }
 }
 

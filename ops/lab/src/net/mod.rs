@@ -216,14 +216,14 @@ fn address(last: usize) -> Ipv4Addr {
 /// Environment variable with a control group that a member's process enters before it begins.
 pub const GROUP_VARIABLE: &str = "SALTERN_REAL_CGROUP";
 
-/// Writes a program of the same name as `program` into `folder` that starts `program` on the host of the member that is meant: the
-/// one whose name the environment says, or whose folder holds the configuration that is named.
-pub fn starter(folder: &Path, program: &Path) -> Result<PathBuf, Absent> {
-    let failed = |error: std::io::Error| Absent(format!("{}: {error}", folder.display()));
-    std::fs::create_dir_all(folder).map_err(failed)?;
-    let path = folder.join(program.file_name().unwrap_or_default());
+/// Writes a program of the same name as `program` into `dir` that starts `program` on the host of the member that is meant: the
+/// one whose name the environment says, or whose directory holds the configuration that is named.
+pub fn starter(dir: &Path, program: &Path) -> Result<PathBuf, Absent> {
+    let failed = |error: std::io::Error| Absent(format!("{}: {error}", dir.display()));
+    std::fs::create_dir_all(dir).map_err(failed)?;
+    let path = dir.join(program.file_name().unwrap_or_default());
     let text = format!(
-        "#!/bin/sh\nunset SALTERN_LOG\nmember=${MEMBER_VARIABLE}\nfor word; do\n case $word in */*.yaml) folder=${{word%/*}}; member=${{folder##*/}};; esac\n\
+        "#!/bin/sh\nunset SALTERN_LOG\nmember=${MEMBER_VARIABLE}\nfor word; do\n case $word in */*.yaml) directory=${{word%/*}}; member=${{directory##*/}};; esac\n\
          done\n[ -z \"${GROUP_VARIABLE}\" ] || echo $$ >\"${GROUP_VARIABLE}/cgroup.procs\"\n\
          exec nsenter --net=/run/netns/\"$member\" -- '{}' \"$@\"\n",
         program.display()

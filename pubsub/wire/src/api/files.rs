@@ -18,12 +18,12 @@ pub struct EnvironmentView {
     pub masters: Vec<String>,
 }
 
-/// A file or folder of a revision.
+/// A file or directory of a revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileView {
     /// Its path, as behind `salt://`.
     pub path: String,
-    /// Its size in bytes; null for a folder.
+    /// Its size in bytes; null for a directory.
     pub size: Option<u64>,
     /// Its permission bits, in octal.
     pub mode: String,
@@ -44,7 +44,7 @@ pub struct FileChange {
     pub diff: Option<String>,
 }
 
-/// Asks what a master needs for the push of a folder.
+/// Asks what a master needs for the push of a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PushOffer {
@@ -52,7 +52,7 @@ pub struct PushOffer {
     pub tree: TreeKind,
     /// Where it will go.
     pub environment: Environment,
-    /// Objects of the folder.
+    /// Objects of the directory.
     pub ids: Vec<ObjectId>,
 }
 
@@ -61,7 +61,7 @@ pub struct PushOffer {
 pub struct PushNeeds {
     /// The offered objects that this master lacks.
     pub missing: Vec<ObjectId>,
-    /// The layer of the folder that was pushed last. The push names it, and is refused if another one came in between.
+    /// The layer of the directory that was pushed last. The push names it, and is refused if another one came in between.
     pub replaces: Option<ObjectId>,
 }
 

@@ -110,7 +110,7 @@ pub enum KeySelection {
     Glob(String),
     /// The key with this fingerprint (a prefix of at least 8 digits that names one key only).
     Fingerprint(String),
-    /// The same among the keys of one id: machines that were copied with their data folder share a key.
+    /// The same among the keys of one id: machines that were copied with their data directory share a key.
     Key {
         /// Whose key.
         minion: MinionId,
@@ -408,7 +408,7 @@ pub struct MinionView {
     /// When two agents were found at work under its key. Its jobs wait until an operator accepts that key again, or deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned: Option<LogicalTime>,
-    /// What is wrong with its data folder, as it says itself.
+    /// What is wrong with its data directory, as it says itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_error: Option<String>,
     /// Why it cannot reach its master's fan-out, as it says itself. It gets every job through its session instead.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupStatus {
     /// Where to.
-    pub folder: String,
+    pub dir: String,
     /// The newest one that is whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest: Option<String>,
@@ -24,7 +24,7 @@ pub struct BackupStatus {
     /// How long ago it was finished, in seconds, by the files' times if an earlier process wrote it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_seconds: Option<u64>,
-    /// How many are kept in the folder.
+    /// How many are kept in the directory.
     pub kept: u64,
     /// Why the last attempt failed, if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! **Invariants.** An id is the SHA-1 of its object, with collision detection. A parsed [`Tree`] has no name that could leave its
-//! folder. Below `files` stand only files and folders: links were followed when the revision was made. An empty folder is an
+//! directory. Below `files` stand only files and directories: links were followed when the revision was made. An empty directory is an
 //! entry for the empty tree.
 
 mod name;

@@ -100,11 +100,11 @@ impl<'de> Deserialize<'de> for Environment {
     }
 }
 
-/// `name` as text, if a file or folder of a tree may have it.
+/// `name` as text, if a file or directory of a tree may have it.
 pub fn check_name(name: &[u8]) -> Result<&str, FormatError> {
     let why = match std::str::from_utf8(name) {
         Err(_) => "is not UTF-8",
-        Ok(text) if matches!(text, "" | "." | "..") || text.contains('/') => "leads out of its folder",
+        Ok(text) if matches!(text, "" | "." | "..") || text.contains('/') => "leads out of its directory",
         Ok(text) if text.eq_ignore_ascii_case(".git") => "is reserved by git",
         Ok(text) if text.contains(char::is_control) => "has a line break or another control character",
         Ok(text) if text.len() > FILE_NAME_BYTES_MAX => "is longer than 255 bytes",

@@ -66,7 +66,7 @@ impl<'de> Deserialize<'de> for ObjectId {
 pub enum ObjectKind {
     /// A tree with its parents.
     Commit,
-    /// A folder.
+    /// A directory.
     Tree,
     /// The content of a file.
     Blob,

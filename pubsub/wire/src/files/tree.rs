@@ -1,17 +1,17 @@
-//! Folders as git writes them, and the modes that git does not keep.
+//! Directories as git writes them, and the modes that git does not keep.
 
 use super::{FormatError, Object, ObjectId, ObjectKind, check_name};
 use std::collections::BTreeMap;
 
-/// What a name in a folder stands for.
+/// What a name in a directory stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EntryKind {
     /// A file.
     File,
     /// A file that its owner may execute.
     Executable,
-    /// A folder.
-    Folder,
+    /// A directory.
+    Directory,
     /// A symbolic link. Only in commits that people made, never in a revision.
     Link,
     /// A commit of another repository. Only in commits that people made, never in a revision.
@@ -33,7 +33,7 @@ impl EntryKind {
         match self {
             Self::File => "100644",
             Self::Executable => "100755",
-            Self::Folder => "40000",
+            Self::Directory => "40000",
             Self::Link => "120000",
             Self::Submodule => "160000",
         }
@@ -43,7 +43,7 @@ impl EntryKind {
         match mode {
             b"100644" | b"100664" => Some(Self::File),
             b"100755" => Some(Self::Executable),
-            b"40000" | b"040000" => Some(Self::Folder),
+            b"40000" | b"040000" => Some(Self::Directory),
             b"120000" => Some(Self::Link),
             b"160000" => Some(Self::Submodule),
             _ => None,
@@ -51,7 +51,7 @@ impl EntryKind {
     }
 }
 
-/// A file or folder in a folder.
+/// A file or directory in a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entry {
     /// What it is.
@@ -60,7 +60,7 @@ pub struct Entry {
     pub id: ObjectId,
 }
 
-/// One folder.
+/// One directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tree {
     /// What is in it, by name.
@@ -80,11 +80,11 @@ impl Tree {
         Ok(Self { entries })
     }
 
-    /// As an object, in git's order: a folder sorts as if its name ended with a slash.
+    /// As an object, in git's order: a directory sorts as if its name ended with a slash.
     pub fn to_object(&self) -> Object {
         let mut entries: Vec<_> = self.entries.iter().collect();
         entries.sort_by_cached_key(|(name, entry)| {
-            [name.as_str(), if entry.kind == EntryKind::Folder { "/" } else { "" }].concat()
+            [name.as_str(), if entry.kind == EntryKind::Directory { "/" } else { "" }].concat()
         });
         let mut content = Vec::new();
         for (name, entry) in entries {
@@ -124,7 +124,7 @@ impl Root {
 
     /// As an object.
     pub fn to_object(&self) -> Object {
-        let mut entries = BTreeMap::from([("files".to_owned(), Entry { kind: EntryKind::Folder, id: self.files })]);
+        let mut entries = BTreeMap::from([("files".to_owned(), Entry { kind: EntryKind::Directory, id: self.files })]);
         entries.extend(self.modes.map(|id| ("modes".to_owned(), Entry { kind: EntryKind::File, id })));
         Tree { entries }.to_object()
     }

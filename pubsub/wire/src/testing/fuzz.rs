@@ -122,9 +122,9 @@ macro_rules! fuzz {
         $crate::fuzz!($parser, $crate::testing::fuzz::Limits::DECODER, $target)
     };
     ($parser:literal, $limits:expr, $target:expr) => {{
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser);
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser);
         let measure: $crate::testing::fuzz::Measure = |work| ::allocation_counter::measure(work).bytes_max;
-        let mut run = $crate::testing::fuzz::Run::new($parser, folder, $limits, measure, $target);
+        let mut run = $crate::testing::fuzz::Run::new($parser, dir, $limits, measure, $target);
         let (executions, time) = $crate::testing::fuzz::effort();
         $crate::testing::fuzz::bolero::check!()
             .with_iterations(executions)
@@ -155,11 +155,11 @@ pub fn effort() -> (usize, Duration) {
     }
 }
 
-/// Writes `bytes` to the corpus in `folder` if it was asked for.
-pub fn keep_in(folder: &str, name: &str, bytes: &[u8]) {
+/// Writes `bytes` to the corpus in `dir` if it was asked for.
+pub fn keep_in(dir: &str, name: &str, bytes: &[u8]) {
     if std::env::var_os("SALTERN_FUZZ_KEEP").is_some() {
-        let write = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(Path::new(folder).join(name), bytes));
-        write.unwrap_or_else(|error| panic!("{folder}/{name}: {error}"));
+        let write = std::fs::create_dir_all(dir).and_then(|()| std::fs::write(Path::new(dir).join(name), bytes));
+        write.unwrap_or_else(|error| panic!("{dir}/{name}: {error}"));
     }
 }
 
@@ -189,8 +189,8 @@ struct Costliest {
 }
 
 impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
-    /// Reads the corpus in `folder` and runs each file as it is.
-    pub fn new(parser: &'static str, folder: &str, limits: Limits, measure: Measure, target: F) -> Self {
+    /// Reads the corpus in `dir` and runs each file as it is.
+    pub fn new(parser: &'static str, dir: &str, limits: Limits, measure: Measure, target: F) -> Self {
         let mut run = Self {
             parser,
             corpus: Vec::new(),
@@ -203,7 +203,7 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
             accepted: 0,
             failed: None,
         };
-        let files = std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{folder}: {error}"));
+        let files = std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{dir}: {error}"));
         let mut files: Vec<_> = files.flatten().map(|file| file.path()).collect();
         files.sort();
         for file in files {
@@ -213,7 +213,7 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
             assert!(accepted || refused, "{} is refused: a corpus holds valid inputs", file.display());
             run.corpus.push(bytes);
         }
-        assert!(!run.corpus.is_empty(), "{folder} holds no input; SALTERN_FUZZ_KEEP=1 makes the target write some");
+        assert!(!run.corpus.is_empty(), "{dir} holds no input; SALTERN_FUZZ_KEEP=1 makes the target write some");
         run
     }
 
@@ -389,10 +389,10 @@ mod tests {
 
     #[test]
     fn an_input_that_exceeds_a_limit_fails_the_run() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/target");
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/target");
         let limits = Limits { bytes: 1000, bytes_per_byte: 10, steps: 100, steps_per_byte: 1 };
         let passes = |bytes: usize, steps: u64| {
-            let mut run = Run::new("test", folder, limits, MEASURE, |input: &[u8]| {
+            let mut run = Run::new("test", dir, limits, MEASURE, |input: &[u8]| {
                 let is_tried = input == b"!";
                 std::hint::black_box(vec![0_u8; if is_tried { bytes } else { 0 }]);
                 Verdict { accepted: true, steps: if is_tried { steps } else { 0 } }
@@ -436,11 +436,11 @@ mod tests {
 
     #[test]
     fn a_harmful_input_fails_the_run_and_is_found() {
-        let folder = std::env::temp_dir().join(format!("saltern-fuzz-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a folder");
-        std::fs::write(folder.join("one"), b"good").expect("a file");
-        let folder = folder.to_str().expect("a name");
-        let mut run = Run::new("test", folder, Limits::DECODER, MEASURE, |bytes: &[u8]| {
+        let dir = std::env::temp_dir().join(format!("saltern-fuzz-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).expect("a directory");
+        std::fs::write(dir.join("one"), b"good").expect("a file");
+        let dir = dir.to_str().expect("a name");
+        let mut run = Run::new("test", dir, Limits::DECODER, MEASURE, |bytes: &[u8]| {
             assert_ne!(bytes.first(), Some(&b'G'), "harm");
             true
         });
@@ -450,8 +450,8 @@ mod tests {
         assert!(harm.is_err());
         assert_eq!(run.failed.as_deref(), Some(b"G\x01".as_slice()));
         run.failed = None;
-        let refused = catch_unwind(|| Run::new("test", folder, Limits::DECODER, MEASURE, |_: &[u8]| false).report());
+        let refused = catch_unwind(|| Run::new("test", dir, Limits::DECODER, MEASURE, |_: &[u8]| false).report());
         assert!(refused.is_err(), "a corpus holds valid inputs");
-        std::fs::remove_dir_all(folder).expect("it was there");
+        std::fs::remove_dir_all(dir).expect("it was there");
     }
 }

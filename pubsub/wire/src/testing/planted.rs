@@ -32,7 +32,7 @@ pub enum Planted {
     AuthenticateFromStaleFollower,
     /// A minion's journal is written and not synced.
     JournalNotFsynced,
-    /// Files are put in place by a rename, and the folder that names them is not synced.
+    /// Files are put in place by a rename, and the directory that names them is not synced.
     RenameWithoutDirsync,
     /// The engine opens the log as it does by default, dropping everything behind a flipped bit, and the mark is not checked.
     DefaultWalRecovery,

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   incoming/           packs that git has not accepted yet
-//!   objects/pack/       every object: git syncs a pack before it gets its name, and `hold` syncs this folder
+//!   objects/pack/       every object: git syncs a pack before it gets its name, and `hold` syncs this directory
 //!   refs/held/<id>      one ref for each held commit, written after that
 //! ```
 //!
-//! **Invariants.** Until the first write there is no folder and no process. A clean-up deletes a pack only after its successor
+//! **Invariants.** Until the first write there is no directory and no process. A clean-up deletes a pack only after its successor
 //! is synced. A full disk or a killed git is never reported as corruption.
 
 mod foreign;
@@ -74,23 +74,23 @@ impl GitRepository {
         (repository as &dyn Any).downcast_ref()
     }
 
-    /// Its folder.
+    /// Its directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Makes its folder unless that exists.
+    /// Makes its directory unless that exists.
     pub fn create(&self) -> Result<(), RepositoryError> {
         let _alone = self.creating.lock();
         if self.exists() {
             return Ok(());
         }
-        // The folder may have been deleted under readers that still have its packs open.
+        // The directory may have been deleted under readers that still have its packs open.
         self.end_readers();
-        for folder in [PACKS, HELD].map(|folder| self.path.join(folder)) {
-            let new = folder.ancestors().take_while(|folder| !folder.exists()).count();
-            fs::create_dir_all(&folder)?;
-            folder.ancestors().take(new + 1).try_for_each(sync)?;
+        for dir in [PACKS, HELD].map(|dir| self.path.join(dir)) {
+            let new = dir.ancestors().take_while(|dir| !dir.exists()).count();
+            fs::create_dir_all(&dir)?;
+            dir.ancestors().take(new + 1).try_for_each(sync)?;
         }
         Ok(self.write_synced(&self.path, "HEAD", "ref: refs/heads/main\n")?)
     }
@@ -193,8 +193,8 @@ impl GitRepository {
         let _packs = self.keep_packs();
         self.create()?;
         fs::create_dir_all(self.path.join(INCOMING))?;
-        let folder = tempfile::tempdir_in(self.path.join(INCOMING))?;
-        let (pack, mut printed) = (folder.path().join("new.pack"), Vec::new());
+        let dir = tempfile::tempdir_in(self.path.join(INCOMING))?;
+        let (pack, mut printed) = (dir.path().join("new.pack"), Vec::new());
         let mut git = Git::new(&self.path, &["index-pack", "--stdin", "--fix-thin"], limits);
         git.command.args(options).arg(&pack);
         run(git, feed, &mut printed, |why| RepositoryError::Refused(format!("git refuses the pack: {why}")))?;
@@ -206,18 +206,18 @@ impl GitRepository {
         Ok(())
     }
 
-    fn write_synced(&self, folder: &Path, name: &str, content: &str) -> io::Result<()> {
+    fn write_synced(&self, dir: &Path, name: &str, content: &str) -> io::Result<()> {
         // Among the packs, where a clean-up removes what a crash leaves.
         let mut file = tempfile::NamedTempFile::with_prefix_in("tmp_", self.path.join(PACKS))?;
         file.write_all(content.as_bytes())?;
         file.as_file().sync_all()?;
-        file.persist(folder.join(name))?;
-        sync(folder)
+        file.persist(dir.join(name))?;
+        sync(dir)
     }
 
-    /// The names in one of its folders, sorted.
-    fn names(&self, folder: &str) -> io::Result<BTreeSet<String>> {
-        let entries = unless_absent(fs::read_dir(self.path.join(folder)))?.into_iter().flatten();
+    /// The names in one of its directories, sorted.
+    fn names(&self, dir: &str) -> io::Result<BTreeSet<String>> {
+        let entries = unless_absent(fs::read_dir(self.path.join(dir)))?.into_iter().flatten();
         entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
 
@@ -315,19 +315,19 @@ impl Repository for GitRepository {
         if !self.exists() {
             return Ok(());
         }
-        let (folder, held) = (self.path.join(PACKS), self.held()?);
+        let (dir, held) = (self.path.join(PACKS), self.held()?);
         unless_absent(fs::remove_dir_all(self.path.join(INCOMING)))?;
         // A released ref must not come back after a power loss without its objects.
         sync(&self.path.join(HELD))?;
         let mut git = self.git(&["pack-objects", "--quiet", "--revs", "--delta-base-offset"]);
-        git.command.arg(folder.join("pack"));
+        git.command.arg(dir.join("pack"));
         let mut name = Vec::new();
         run(git, text(&lines(&held)), &mut name, RepositoryError::Corrupt)?;
-        sync(&folder)?;
+        sync(&dir)?;
         let kept = format!("pack-{}.", String::from_utf8_lossy(&name).trim().parse::<ObjectId>()?);
         // An index sorts before its pack, so none is ever left without one.
         let mut old = self.names(PACKS)?.into_iter().filter(|name| !name.starts_with(&kept));
-        let removed = old.try_for_each(|name| fs::remove_file(folder.join(name)));
+        let removed = old.try_for_each(|name| fs::remove_file(dir.join(name)));
         self.end_readers();
         Ok(removed?)
     }
@@ -370,8 +370,8 @@ fn excluded<'a>(commits: impl Iterator<Item = &'a ObjectId>) -> String {
     commits.map(|id| format!("^{id}\n^{id}^@\n^{id}^{{tree}}\n")).collect()
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
 }
 
 fn unless_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {

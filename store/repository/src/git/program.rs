@@ -26,7 +26,7 @@ const SETTINGS: [&str; 14] = [
     "maintenance.auto=false",
     "pack.deltaCacheSize=64m",
     "pack.threads=1",
-    // Otherwise a renamed folder is sent again.
+    // Otherwise a renamed directory is sent again.
     "pack.useSparse=false",
     "pack.windowMemory=128m",
     "pack.writeReverseIndex=false",

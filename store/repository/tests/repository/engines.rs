@@ -17,15 +17,15 @@ fn memory_forgets_what_was_not_held() {
 
 #[test]
 fn an_unused_repository_leaves_nothing_on_disk() {
-    let (repository, folder) = git();
+    let (repository, dir) = git();
     repository.held().and(repository.size_bytes()).and(repository.collect()).and(repository.verify()).expect("done");
-    assert_eq!(fs::read_dir(&folder).expect("listed").count(), 0);
+    assert_eq!(fs::read_dir(&dir).expect("listed").count(), 0);
 }
 
 #[test]
 fn git_itself_finds_nothing_wrong_with_our_objects() {
-    let (repository, _folder) = git();
-    // Git sorts the folder `a` between `a.b` and `a0`.
+    let (repository, _dir) = git();
+    // Git sorts the directory `a` between `a.b` and `a0`.
     repository.hold(layer_of(&repository, &[("a/x", ""), ("a.b", "1"), ("a0", "2"), ("ä", "3")])).expect("held");
     let fsck = GitRepository::of(&*repository).expect("git").command(&["fsck", "--strict"]).output().expect("run");
     assert!(fsck.status.success(), "{fsck:?}");
@@ -34,9 +34,9 @@ fn git_itself_finds_nothing_wrong_with_our_objects() {
 #[test]
 fn a_flipped_bit_or_a_lost_file_is_corruption() {
     for (extension, is_lost) in [("pack", false), ("idx", false), ("pack", true), ("idx", true)] {
-        let (repository, folder) = git();
+        let (repository, dir) = git();
         repository.hold(layer_of(&repository, &[("a", "1")])).expect("held");
-        let files = fs::read_dir(folder.path().join("files.git/objects/pack")).expect("listed");
+        let files = fs::read_dir(dir.path().join("files.git/objects/pack")).expect("listed");
         let path = files.flatten().next().expect("a pack").path().with_extension(extension);
         let mut bytes = fs::read(&path).expect("read");
         *bytes.iter_mut().nth_back(60).expect("long enough") ^= 1;
@@ -47,11 +47,11 @@ fn a_flipped_bit_or_a_lost_file_is_corruption() {
 }
 
 #[test]
-fn a_folder_that_was_deleted_is_made_again() {
-    let (repository, folder) = git();
+fn a_directory_that_was_deleted_is_made_again() {
+    let (repository, dir) = git();
     let commit = layer_of(&repository, &[("a", "1")]);
     repository.hold(commit).and(repository.read(commit)).expect("held");
-    fs::remove_dir_all(&folder).expect("deleted");
+    fs::remove_dir_all(&dir).expect("deleted");
     assert_eq!(repository.held(), Ok([].into()));
     repository.hold(layer_of(&repository, &[("b", "2")])).expect("held");
     assert_eq!(repository.missing(&[commit]), Ok(vec![commit]));

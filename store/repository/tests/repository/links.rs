@@ -3,7 +3,7 @@
 use crate::{content, git, refused};
 use saltern_repository::RepositoryError;
 use saltern_repository::boundary::Links;
-use saltern_repository::folder::Folder;
+use saltern_repository::dir::Directory;
 use std::fs;
 use std::os::unix::fs::{lchown, symlink};
 use std::path::PathBuf;
@@ -36,18 +36,18 @@ impl Host {
         symlink(target, self.path(name)).expect("linked");
     }
 
-    fn folder(&self, name: &str, targets: &[&str]) -> Folder {
+    fn dir(&self, name: &str, targets: &[&str]) -> Directory {
         let targets = targets.iter().map(|target| self.path(target)).collect();
         let links = Links { roots: vec![self.path(name)], targets, option: "--link-target" };
-        Folder { path: self.path(name), links, ..Folder::default() }
+        Directory { path: self.path(name), links, ..Directory::default() }
     }
 }
 
-/// Every file that `folder` publishes, as `path=content`.
-fn published(folder: &Folder) -> Result<Vec<String>, RepositoryError> {
+/// Every file that `dir` publishes, as `path=content`.
+fn published(dir: &Directory) -> Result<Vec<String>, RepositoryError> {
     let (repository, _disk) = git();
-    let hashed = folder.hash(&folder.scan()?, None)?;
-    Ok(content(&repository, folder.store(&hashed, &hashed.ids(), &*repository)?))
+    let hashed = dir.hash(&dir.scan()?, None)?;
+    Ok(content(&repository, dir.store(&hashed, &hashed.ids(), &*repository)?))
 }
 
 #[test]
@@ -56,8 +56,8 @@ fn a_link_leads_outside_only_to_a_named_target() {
         let host = Host::new();
         host.link("tree/link", target);
 
-        refused(published(&host.folder("tree", &[])), OUTSIDE);
-        assert_eq!(published(&host.folder("tree", &["keys"])), Ok(vec![file.into(), "motd=hello".into()]));
+        refused(published(&host.dir("tree", &[])), OUTSIDE);
+        assert_eq!(published(&host.dir("tree", &["keys"])), Ok(vec![file.into(), "motd=hello".into()]));
     }
 }
 
@@ -68,7 +68,7 @@ fn a_link_in_a_named_target_is_judged_too() {
     host.link("shared/key", "../keys/key");
     host.link("tree/shared", "../shared");
 
-    refused(published(&host.folder("tree", &["shared"])), OUTSIDE);
+    refused(published(&host.dir("tree", &["shared"])), OUTSIDE);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_link_does_not_publish_what_is_left_out() {
         host.write(&format!("tree/{hidden}"), "secret");
         host.link("tree/link", hidden);
 
-        refused(published(&Folder { ignored: vec!["private".into()], ..host.folder("tree", &[]) }), OUTSIDE);
+        refused(published(&Directory { ignored: vec!["private".into()], ..host.dir("tree", &[]) }), OUTSIDE);
     }
 }
 
@@ -92,9 +92,9 @@ fn a_named_link_that_came_with_a_checkout_stays_in_it() {
     host.link("checkout/curious", ".git");
     host.link("current", "checkout/hostile");
 
-    assert_eq!(published(&host.folder("checkout/honest", &[])), Ok(vec!["motd=hello".into()]));
+    assert_eq!(published(&host.dir("checkout/honest", &[])), Ok(vec!["motd=hello".into()]));
     for named in ["checkout/hostile", "checkout/curious", "current"] {
-        refused(published(&host.folder(named, &[])), OUTSIDE);
+        refused(published(&host.dir(named, &[])), OUTSIDE);
     }
 }
 
@@ -104,13 +104,13 @@ fn a_named_link_of_another_user_stays_below_its_directory() {
     host.write("deploy/releases/7/motd", "hello");
     let links = [("deploy/current", "releases/7"), ("deploy/beside", "../tree"), ("deploy/above", "..")];
     links.iter().for_each(|(name, target)| host.link(name, target));
-    assert_eq!(published(&host.folder("deploy/beside", &[])), Ok(vec!["motd=hello".into()]));
+    assert_eq!(published(&host.dir("deploy/beside", &[])), Ok(vec!["motd=hello".into()]));
 
     // Only root can give a link away.
     if links.iter().all(|(name, _)| lchown(host.path(name), Some(65534), None).is_ok()) {
-        assert_eq!(published(&host.folder("deploy/current", &[])), Ok(vec!["motd=hello".into()]));
-        refused(published(&host.folder("deploy/beside", &[])), OUTSIDE);
-        refused(published(&host.folder("deploy/above", &[])), OUTSIDE);
+        assert_eq!(published(&host.dir("deploy/current", &[])), Ok(vec!["motd=hello".into()]));
+        refused(published(&host.dir("deploy/beside", &[])), OUTSIDE);
+        refused(published(&host.dir("deploy/above", &[])), OUTSIDE);
     }
 }
 
@@ -120,7 +120,7 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
     host.write("tree/inner/key", "public");
     fs::create_dir(host.path("keys/secret-name")).expect("made");
     host.link("swap", host.path("keys").to_str().expect("UTF-8"));
-    let folder = host.folder("tree", &[]);
+    let dir = host.dir("tree", &[]);
     let is_over = AtomicBool::new(false);
 
     let mut seen = Vec::new();
@@ -133,11 +133,11 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
             }
         });
         for _ in 0..3_000 {
-            let Ok(scan) = folder.scan() else { continue };
+            let Ok(scan) = dir.scan() else { continue };
             seen.extend_from_slice(format!("{scan:?}").as_bytes());
-            let Ok(hashed) = folder.hash(&scan, None) else { continue };
+            let Ok(hashed) = dir.hash(&scan, None) else { continue };
             // A refusal is fine. What was written until then counts.
-            let _ = folder.write_objects(&hashed, &hashed.ids(), &mut seen);
+            let _ = dir.write_objects(&hashed, &hashed.ids(), &mut seen);
         }
         is_over.store(true, Ordering::Relaxed);
     });

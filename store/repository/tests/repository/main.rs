@@ -1,7 +1,7 @@
-//! One suite over both engines, what only one of them does, folders, and hostile input.
+//! One suite over both engines, what only one of them does, directories, and hostile input.
 
 mod engines;
-mod folders;
+mod dirs;
 mod fuzz;
 mod links;
 mod packs;
@@ -15,8 +15,8 @@ use tempfile::TempDir;
 type Shared = Arc<dyn Repository>;
 
 fn git() -> (Shared, TempDir) {
-    let folder = TempDir::new().expect("a folder");
-    (Arc::new(GitRepository::open(folder.path().join("files.git"))), folder)
+    let dir = TempDir::new().expect("a directory");
+    (Arc::new(GitRepository::open(dir.path().join("files.git"))), dir)
 }
 
 fn layer_of(repository: &Shared, files: &[(&str, &str)]) -> ObjectId {

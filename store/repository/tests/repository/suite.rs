@@ -103,15 +103,15 @@ fn a_large_file_is_copied_and_not_read(here: &Shared, _: &Shared) {
 }
 
 fn crafted_trees_are_refused(here: &Shared, _: &Shared) {
-    let folder = |names: &[String], entry| {
+    let dir = |names: &[String], entry| {
         let tree = Tree { entries: names.iter().map(|name| (name.clone(), entry)).collect() };
-        Entry { kind: EntryKind::Folder, id: store(here, &tree.to_object()) }
+        Entry { kind: EntryKind::Directory, id: store(here, &tree.to_object()) }
     };
     let check = |top: Entry| layer::check(&view(here, layer::from_root(&**here, Root { files: top.id, modes: None })?));
     let file =
         Entry { kind: EntryKind::File, id: store(here, &Object { kind: ObjectKind::Blob, content: vec![0; 2 << 20] }) };
     let hundred: Vec<_> = (0..100).map(|n| n.to_string()).collect();
-    let nested = |names: &[String], depth| (0..depth).fold(file, |inner, _| folder(names, inner));
+    let nested = |names: &[String], depth| (0..depth).fold(file, |inner, _| dir(names, inner));
     refused(check(nested(&hundred, 6)), "more than 100000 files");
     refused(check(nested(&hundred, 2)), "more than 10 GiB");
     let long: Vec<_> = (0..200).map(|n| format!("{n:0255}")).collect();
@@ -120,7 +120,7 @@ fn crafted_trees_are_refused(here: &Shared, _: &Shared) {
     for (name, words) in [("..", "leads out"), ("a/b", "leads out"), (".GIT", "reserved"), ("a\nb", "line break")] {
         refused(check(nested(&[name.into()], 1)), words);
     }
-    refused(check(folder(&["link".into()], Entry { kind: EntryKind::Link, ..file })), "link: a file is malformed");
+    refused(check(dir(&["link".into()], Entry { kind: EntryKind::Link, ..file })), "link: a file is malformed");
     let modes = store(here, &Object { kind: ObjectKind::Blob, content: b"0 a\n".repeat(100_001) });
     let root = Root { files: nested(&hundred, 1).id, modes: Some(modes) };
     refused(layer::from_root(&**here, root), "the list of modes is longer than a tree can be");
@@ -128,7 +128,7 @@ fn crafted_trees_are_refused(here: &Shared, _: &Shared) {
 
 fn what_is_read_behind_links_is_charged_to_the_walk(here: &Shared, _: &Shared) {
     let blob = |text: String| store(here, &Object { kind: ObjectKind::Blob, content: text.into_bytes() });
-    let folder = |tree: Tree| Entry { kind: EntryKind::Folder, id: store(here, &tree.to_object()) };
+    let dir = |tree: Tree| Entry { kind: EntryKind::Directory, id: store(here, &tree.to_object()) };
     let file = Entry { kind: EntryKind::File, id: blob(String::new()) };
 
     // Only `served` is imported. Its links look into directories of 6 MB each, and find nothing there.
@@ -136,11 +136,11 @@ fn what_is_read_behind_links_is_charged_to_the_walk(here: &Shared, _: &Shared) {
     let mut served = Tree::default();
     for name in ["a", "b", "c"] {
         let entries = (0..22_000).map(|number| (format!("{}{number}", name.repeat(245)), file)).collect();
-        top.entries.insert(name.into(), folder(Tree { entries }));
+        top.entries.insert(name.into(), dir(Tree { entries }));
         served.entries.insert(name.into(), Entry { kind: EntryKind::Link, id: blob(format!("../{name}/absent")) });
     }
-    top.entries.insert("served".into(), folder(served));
-    let commit = store(here, &Commit { tree: folder(top).id, parents: Vec::new(), subject: "a".into() }.to_object());
+    top.entries.insert("served".into(), dir(served));
+    let commit = store(here, &Commit { tree: dir(top).id, parents: Vec::new(), subject: "a".into() }.to_object());
 
     let imported = layer::from_commit(here, commit, layer::Import { root: "served", ..Default::default() });
 

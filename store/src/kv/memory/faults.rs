@@ -120,7 +120,7 @@ impl MemoryEngine {
             boot: 0,
             instances: disk.instances.iter().map(|(path, from)| (path.clone(), instance(from))).collect(),
             files: files.collect(),
-            folders: disk.folders.clone(),
+            dirs: disk.dirs.clone(),
             ..Disk::default()
         };
         Self { disk: Arc::new(Mutex::new(copy)), hung: Arc::default() }
@@ -129,13 +129,13 @@ impl MemoryEngine {
     /// Puts everything at and below `path` back to what `older` holds there: a copy that was restored, or a disk that has
     /// lost its newest writes. Nothing may be open there.
     pub fn put_back(&self, path: &Path, older: &Self) {
-        let Disk { instances, files, folders, .. } = std::mem::take(&mut *older.copy().disk.lock());
+        let Disk { instances, files, dirs, .. } = std::mem::take(&mut *older.copy().disk.lock());
         let mut disk = self.disk.lock();
         disk.instances.retain(|found, _| !found.starts_with(path));
         disk.files.retain(|found, _| !found.starts_with(path));
         disk.instances.extend(instances.into_iter().filter(|(found, _)| found.starts_with(path)));
         disk.files.extend(files.into_iter().filter(|(found, _)| found.starts_with(path)));
-        disk.folders.extend(folders.into_iter().filter(|found| found.starts_with(path)));
+        disk.dirs.extend(dirs.into_iter().filter(|found| found.starts_with(path)));
     }
 }
 

@@ -47,8 +47,8 @@ struct Disk {
     boot: u64,
     instances: BTreeMap<PathBuf, Instance>,
     files: BTreeMap<PathBuf, File>,
-    folders: BTreeSet<PathBuf>,
-    /// What names stood for before they were changed, where the folder was not synced after that: a crash brings it back.
+    dirs: BTreeSet<PathBuf>,
+    /// What names stood for before they were changed, where the directory was not synced after that: a crash brings it back.
     unsynced_names: Vec<(PathBuf, Option<File>)>,
     /// What every write fails with.
     refusing: Option<io::ErrorKind>,
@@ -245,7 +245,7 @@ impl MemoryKv {
         }
     }
 
-    /// Runs `work` on the instance, unless the machine has crashed or the folder is gone since it was opened.
+    /// Runs `work` on the instance, unless the machine has crashed or the directory is gone since it was opened.
     fn with<T>(&self, doing: &'static str, work: impl FnOnce(&mut Instance) -> T) -> Result<T, StoreError> {
         let mut disk = self.disk.lock();
         if disk.boot != self.boot {
@@ -448,14 +448,14 @@ impl Engine for MemoryEngine {
         Ok(Arc::new(Frozen { instance: Instance { visible, ..Instance::default() }, path: dir.into() }))
     }
 
-    fn make_folder(&self, dir: &Path) -> Result<(), StoreError> {
-        self.disk.lock().folders.insert(dir.into());
+    fn make_dir(&self, dir: &Path) -> Result<(), StoreError> {
+        self.disk.lock().dirs.insert(dir.into());
         Ok(())
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<String>, StoreError> {
         let disk = self.disk.lock();
-        let paths = disk.files.keys().chain(disk.instances.keys()).chain(&disk.folders);
+        let paths = disk.files.keys().chain(disk.instances.keys()).chain(&disk.dirs);
         let below = paths.filter_map(|path| path.strip_prefix(dir).ok()?.components().next());
         let names: BTreeSet<String> = below.map(|name| name.as_os_str().to_string_lossy().into_owned()).collect();
         Ok(names.into_iter().collect())
@@ -504,7 +504,7 @@ impl Engine for MemoryEngine {
         Ok(disk.files.contains_key(path).then(|| Box::new(open()) as Box<dyn FixedFile>))
     }
 
-    fn clone_folder(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
+    fn clone_dir(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
         self.remove(to)?;
         let mut disk = self.disk.lock();
         let below = |path: &Path| path.strip_prefix(from).map(|rest| to.join(rest)).ok();
@@ -537,8 +537,8 @@ impl Engine for MemoryEngine {
                 disk.files.insert(renamed, file);
             }
         }
-        if disk.folders.remove(from) {
-            disk.folders.insert(to.into());
+        if disk.dirs.remove(from) {
+            disk.dirs.insert(to.into());
         }
         Ok(())
     }
@@ -547,7 +547,7 @@ impl Engine for MemoryEngine {
         let mut disk = self.disk.lock();
         disk.files.retain(|found, _| !found.starts_with(path));
         disk.instances.retain(|found, _| !found.starts_with(path));
-        disk.folders.retain(|found| !found.starts_with(path));
+        disk.dirs.retain(|found| !found.starts_with(path));
         Ok(())
     }
 }

@@ -20,5 +20,5 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     count(registry, "backup_last_success", "1 unless the last scheduled backup failed", good);
     let help = "Length of the newest scheduled backup";
     registry.register_with_unit("backup_newest", help, Unit::Bytes, gauge(status.bytes));
-    count(registry, "backups_kept", "Scheduled backups in the folder", status.kept);
+    count(registry, "backups_kept", "Scheduled backups in the directory", status.kept);
 }

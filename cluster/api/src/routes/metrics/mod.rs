@@ -163,13 +163,13 @@ fn fleet(registry: &mut Registry, api: &Api) {
     count(registry, "presence_masters", "Masters whose sessions should be known", u64::from(coverage.all));
 }
 
-/// Room on the disk of the data folder.
+/// Room on the disk of the data directory.
 fn room(registry: &mut Registry, api: &Api) {
     let (space, room) = (api.truth.space(), api.truth.space().room());
     let bytes = Unit::Bytes;
     registry.register_with_unit(
         "disk_free",
-        "Free on the disk of the data folder",
+        "Free on the disk of the data directory",
         bytes.clone(),
         gauge(room.free_bytes),
     );

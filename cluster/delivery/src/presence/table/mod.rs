@@ -39,7 +39,7 @@ pub struct Whereabouts {
     pub version: Option<String>,
     /// The shortest of its last few round trips to its master, in microseconds.
     pub round_trip_us: Option<u64>,
-    /// What is wrong with its data folder, as it says itself.
+    /// What is wrong with its data directory, as it says itself.
     pub trouble: Option<String>,
     /// Why it cannot reach its master's fan-out, as it says itself.
     pub fanout_error: Option<String>,

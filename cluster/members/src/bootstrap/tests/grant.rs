@@ -49,24 +49,24 @@ pub(super) struct FirstMaster {
 }
 
 impl FirstMaster {
-    /// Bootstrapped in `folder`, whose bootstrap proposal is applied.
-    pub(super) fn new(folder: &Path) -> Arc<Self> {
-        Self::of(&config(folder))
+    /// Bootstrapped in `dir`, whose bootstrap proposal is applied.
+    pub(super) fn new(dir: &Path) -> Arc<Self> {
+        Self::of(&config(dir))
     }
 
     /// The same, with a configuration.
     pub(super) fn of(config: &Config) -> Arc<Self> {
-        let folder = &config.data_dir;
+        let dir = &config.data_dir;
         init(config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new()).expect("bootstrapped");
         let first_master = Self {
             state: Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), StoreHealth::new())
                 .expect("an empty disk"),
-            credentials: Credentials::load(&SystemDisk, folder).expect("loaded"),
+            credentials: Credentials::load(&SystemDisk, dir).expect("loaded"),
             next: Mutex::new(1),
             overtake: Mutex::new(None),
             effects: broadcast::Sender::new(16),
         };
-        let proposal = pending(&SystemDisk, folder).expect("read").expect("there");
+        let proposal = pending(&SystemDisk, dir).expect("read").expect("there");
         first_master.apply(proposal).applied.expect("a fresh truth");
         Arc::new(first_master)
     }
@@ -191,7 +191,7 @@ pub(super) async fn join_as(name: &str, home: &Path, token: &str) -> Result<Join
 
 #[tokio::test]
 async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
     let address = serve(&first_master, &tasks, &stop).await;
@@ -201,7 +201,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 
     let joined = join_as("m2", home.path(), &token).await.expect("joined");
     assert_eq!((joined.cluster, joined.master), (first_master.credentials.cluster, MasterId(2)));
-    let credentials = Credentials::load(&SystemDisk, &home.path().join("m2")).expect("a whole folder");
+    let credentials = Credentials::load(&SystemDisk, &home.path().join("m2")).expect("a whole directory");
     assert_eq!(*credentials.state_secret, *first_master.credentials.state_secret);
     assert_eq!(
         names(&home.path().join("m2")),
@@ -228,7 +228,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 
 #[tokio::test]
 async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
     let address = serve(&first_master, &tasks, &stop).await;
@@ -251,14 +251,14 @@ async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
 }
 
 /// A machine named `name` with the key of `identity`.
-fn joiner_of(folder: &Path, name: &str, identity: &Identity) -> Joiner {
-    let config = Config { id: name.into(), advertise: "127.0.0.2".into(), ..config(folder) };
+fn joiner_of(dir: &Path, name: &str, identity: &Identity) -> Joiner {
+    let config = Config { id: name.into(), advertise: "127.0.0.2".into(), ..config(dir) };
     bootstrap::joiner(&config, identity, saltern_wire::level::LEVEL)
 }
 
 #[tokio::test]
 async fn a_join_changes_nothing_about_a_master_that_serves() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
     let own = Identity::from_seed([5; 32]);
@@ -287,7 +287,7 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
 
 #[tokio::test]
 async fn asking_again_with_the_same_key_gives_the_same_id() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
     let own = Identity::from_seed([5; 32]);

@@ -1,4 +1,4 @@
-//! A cluster is bootstrapped once in a folder, joined by machines that hold a token, and neither leaves anything behind when it fails.
+//! A cluster is bootstrapped once in a directory, joined by machines that hold a token, and neither leaves anything behind when it fails.
 
 use super::*;
 use saltern_config::{Config, MasterKeys};
@@ -26,8 +26,8 @@ fn bootstrap_in(data_dir: &Path) -> Result<Bootstrapped, BootstrapError> {
     init(&config(data_dir), RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new())
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(folder).expect("a folder");
+fn names(dir: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(dir).expect("a directory");
     let mut names: Vec<String> =
         entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned()).collect();
     names.sort();
@@ -35,23 +35,23 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-fn init_makes_a_folder_that_run_can_start_from() {
-    let home = tempfile::tempdir().expect("a folder");
-    let folder = home.path().join("master");
-    let bootstrapped = bootstrap_in(&folder).expect("bootstrapped");
-    let credentials = Credentials::load(&SystemDisk, &folder).expect("loaded");
+fn init_makes_a_directory_that_run_can_start_from() {
+    let home = tempfile::tempdir().expect("a directory");
+    let dir = home.path().join("master");
+    let bootstrapped = bootstrap_in(&dir).expect("bootstrapped");
+    let credentials = Credentials::load(&SystemDisk, &dir).expect("loaded");
     assert_eq!((credentials.cluster, credentials.master), (bootstrapped.cluster, MasterId(1)));
     assert_eq!(credentials.ca_fingerprint(), bootstrapped.ca_fingerprint);
     assert!(bootstrapped.to_string().contains(&bootstrapped.ca_fingerprint.to_string()));
-    for name in names(&folder) {
-        let mode = std::fs::metadata(folder.join(&name)).expect("metadata").permissions().mode();
+    for name in names(&dir) {
+        let mode = std::fs::metadata(dir.join(&name)).expect("metadata").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
     }
-    assert_eq!(std::fs::metadata(&folder).expect("metadata").permissions().mode() & 0o777, 0o700);
-    let token = api_token(&SystemDisk, &folder.join("api.token")).expect("read").expect("there");
+    assert_eq!(std::fs::metadata(&dir).expect("metadata").permissions().mode() & 0o777, 0o700);
+    let token = api_token(&SystemDisk, &dir.join("api.token")).expect("read").expect("there");
     assert_eq!(token.len(), 64);
 
-    let proposal = pending(&SystemDisk, &folder).expect("read").expect("pending");
+    let proposal = pending(&SystemDisk, &dir).expect("read").expect("pending");
     let Command::Master(MasterCommand::Bootstrap { ca, secret_check, master_list, settings, .. }) = proposal.command else {
         panic!("the first command bootstraps the cluster")
     };
@@ -65,19 +65,19 @@ fn init_makes_a_folder_that_run_can_start_from() {
     let states: Vec<_> = master_list.masters.iter().map(|master| (master.id, master.state)).collect();
     assert_eq!(states, [(MasterId(1), MasterState::Active)]);
 
-    settle(&SystemDisk, &folder).expect("settled");
-    assert_eq!(pending(&SystemDisk, &folder).expect("read"), None);
+    settle(&SystemDisk, &dir).expect("settled");
+    assert_eq!(pending(&SystemDisk, &dir).expect("read"), None);
 }
 
 #[test]
-fn init_refuses_a_folder_with_anything_in_it() {
-    let home = tempfile::tempdir().expect("a folder");
-    let folder = home.path().join("master");
-    bootstrap_in(&folder).expect("bootstrapped");
-    let before = names(&folder);
-    let again = bootstrap_in(&folder).expect_err("bootstrapped twice").to_string();
+fn init_refuses_a_directory_with_anything_in_it() {
+    let home = tempfile::tempdir().expect("a directory");
+    let dir = home.path().join("master");
+    bootstrap_in(&dir).expect("bootstrapped");
+    let before = names(&dir);
+    let again = bootstrap_in(&dir).expect_err("bootstrapped twice").to_string();
     assert!(again.contains("master.json") && again.contains("data_dir"), "{again}");
-    assert_eq!(names(&folder), before);
+    assert_eq!(names(&dir), before);
 
     let other = home.path().join("other");
     std::fs::create_dir_all(other.join("log")).expect("made");
@@ -88,28 +88,28 @@ fn init_refuses_a_folder_with_anything_in_it() {
 
 #[test]
 fn what_an_interrupted_init_left_does_not_stand_in_the_way() {
-    let home = tempfile::tempdir().expect("a folder");
-    let folder = home.path().join("master");
-    bootstrap_in(&folder).expect("bootstrapped");
-    std::fs::remove_file(folder.join("master.json")).expect("the last file was not written");
-    std::fs::write(folder.join("tls.pem.tmp~"), "torn").expect("a torn write");
-    let bootstrapped = bootstrap_in(&folder).expect("bootstrapped again");
-    let credentials = Credentials::load(&SystemDisk, &folder).expect("whole");
+    let home = tempfile::tempdir().expect("a directory");
+    let dir = home.path().join("master");
+    bootstrap_in(&dir).expect("bootstrapped");
+    std::fs::remove_file(dir.join("master.json")).expect("the last file was not written");
+    std::fs::write(dir.join("tls.pem.tmp~"), "torn").expect("a torn write");
+    let bootstrapped = bootstrap_in(&dir).expect("bootstrapped again");
+    let credentials = Credentials::load(&SystemDisk, &dir).expect("whole");
     assert_eq!(credentials.cluster, bootstrapped.cluster);
-    assert!(pending(&SystemDisk, &folder).expect("read").is_some());
+    assert!(pending(&SystemDisk, &dir).expect("read").is_some());
 }
 
 #[test]
-fn a_folder_that_cannot_be_made_leaves_no_trace() {
-    let home = tempfile::tempdir().expect("a folder");
+fn a_directory_that_cannot_be_made_leaves_no_trace() {
+    let home = tempfile::tempdir().expect("a directory");
     std::fs::write(home.path().join("file"), "").expect("written");
-    let error = bootstrap_in(&home.path().join("file/master")).expect_err("a file is no folder").to_string();
+    let error = bootstrap_in(&home.path().join("file/master")).expect_err("a file is no directory").to_string();
     assert!(error.lines().count() == 1 && error.contains("file"), "{error}");
     assert_eq!(names(home.path()), ["file"]);
 
-    // A token file that cannot be written: the folder that init made goes with it.
-    let folder = home.path().join("master");
-    let mut config = config(&folder);
+    // A token file that cannot be written: the directory that init made goes with it.
+    let dir = home.path().join("master");
+    let mut config = config(&dir);
     config.api_token_file = home.path().join("file/token");
     let bootstrapped = init(&config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new());
     let error = bootstrapped.expect_err("no token file").to_string();
@@ -164,25 +164,25 @@ fn a_retry_prints_the_same_token_and_another_request_another() {
 
 #[tokio::test]
 async fn a_join_that_reaches_no_master_leaves_no_trace() {
-    let home = tempfile::tempdir().expect("a folder");
-    let folder = home.path().join("master");
+    let home = tempfile::tempdir().expect("a directory");
+    let dir = home.path().join("master");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     drop(listener);
     let text = token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
-    let error = join(&config(&folder), &text, &SystemDisk, &SystemEntropy).await.expect_err("no master listens");
+    let error = join(&config(&dir), &text, &SystemDisk, &SystemEntropy).await.expect_err("no master listens");
     assert_eq!(error.exit_code(), 69, "{error}");
     assert!(error.to_string().contains(&format!("127.0.0.1:{port}")), "{error}");
     assert_eq!(names(home.path()), [""; 0]);
 
-    let error = join(&config(&folder), "garbled", &SystemDisk, &SystemEntropy).await.expect_err("no token");
+    let error = join(&config(&dir), "garbled", &SystemDisk, &SystemEntropy).await.expect_err("no token");
     assert_eq!(error.exit_code(), 64, "{error}");
     assert_eq!(names(home.path()), [""; 0]);
 }
 
 #[tokio::test]
 async fn a_join_believes_no_master_under_another_ca() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     bootstrap_in(&home.path().join("stranger")).expect("bootstrapped");
     let stranger = Credentials::load(&SystemDisk, &home.path().join("stranger")).expect("loaded");
     let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(
@@ -195,11 +195,11 @@ async fn a_join_believes_no_master_under_another_ca() {
         acceptor.accept(stream).await.map(drop)
     };
     let text = token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
-    let folder = home.path().join("joiner");
-    let config = config(&folder);
+    let dir = home.path().join("joiner");
+    let config = config(&dir);
     let (served, joined) = tokio::join!(serve, join(&config, &text, &SystemDisk, &SystemEntropy));
     let error = joined.expect_err("another CA").to_string();
     assert!(error.contains("UnknownIssuer"), "{error}");
     assert!(served.is_err(), "the stranger heard nothing of the token");
-    assert!(!folder.exists());
+    assert!(!dir.exists());
 }

@@ -1,4 +1,4 @@
-//! Rejoining for real: a quarantined folder, a master that answers on the mesh with mutual TLS, a truth that decides.
+//! Rejoining for real: a quarantined directory, a master that answers on the mesh with mutual TLS, a truth that decides.
 
 use super::config;
 use super::grant::{FirstMaster, join_as, serve as serve_api};
@@ -75,7 +75,7 @@ struct Stage {
 
 impl Stage {
     async fn new(lost: usize) -> Self {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         // An address of its own for every stage of this process and of others.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let stage = u8::try_from(STAGES.fetch_add(1, Ordering::SeqCst)).expect("few");
@@ -100,24 +100,24 @@ impl Stage {
         serve(&transport, bind, service, None, &TaskTracker::new(), self.stop.clone()).await.expect("a free port");
     }
 
-    fn folder(&self) -> PathBuf {
+    fn dir(&self) -> PathBuf {
         self.home.path().join("m2")
     }
 
-    /// Notes a doubt, in a folder with something in it.
+    /// Notes a doubt, in a directory with something in it.
     fn quarantine(&self, micros: u64) {
         for name in ["log", "state", "snapshots"] {
-            std::fs::create_dir_all(self.folder().join(name)).expect("made");
-            std::fs::write(self.folder().join(name).join("rows"), "doubtful").expect("written");
+            std::fs::create_dir_all(self.dir().join(name)).expect("made");
+            std::fs::write(self.dir().join(name).join("rows"), "doubtful").expect("written");
         }
-        std::fs::write(self.folder().join("mark"), "doubtful").expect("written");
+        std::fs::write(self.dir().join("mark"), "doubtful").expect("written");
         let since = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros() + micros);
         let (master, name, cause) = (MasterId(2), "m2".into(), "log entry 7 is corrupt".into());
-        Quarantine { master, name, cause, since }.write(&SystemDisk, &self.folder()).expect("written");
+        Quarantine { master, name, cause, since }.write(&SystemDisk, &self.dir()).expect("written");
     }
 
     async fn rejoin_on(&self, disk: &dyn Disk) -> Result<Rejoined, RejoinError> {
-        let config = Config { id: "m2".into(), advertise: "127.0.0.2".into(), ..config(&self.folder()) };
+        let config = Config { id: "m2".into(), advertise: "127.0.0.2".into(), ..config(&self.dir()) };
         rejoin(&config, false, disk, &SystemEntropy, &SystemClock::new()).await
     }
 
@@ -126,13 +126,13 @@ impl Stage {
         master_list.masters.iter().map(|master| (master.id.0, master.name.clone())).collect()
     }
 
-    /// The folder is whole, belongs to `master`, and holds nothing of what was doubted.
+    /// The directory is whole, belongs to `master`, and holds nothing of what was doubted.
     fn require_fresh(&self, rejoined: &Rejoined, master: u64) {
         assert_eq!(rejoined.master, MasterId(master));
-        let credentials = Credentials::load(&SystemDisk, &self.folder()).expect("a whole folder");
+        let credentials = Credentials::load(&SystemDisk, &self.dir()).expect("a whole directory");
         assert_eq!((credentials.master, credentials.name.as_str()), (MasterId(master), "m2"));
         for name in ["log", "state", "snapshots", "mark", QUARANTINE_FILE] {
-            assert!(!self.folder().join(name).exists(), "{name} stays in the way");
+            assert!(!self.dir().join(name).exists(), "{name} stays in the way");
             assert!(rejoined.aside.join(name).exists(), "{name} is gone");
         }
         assert!(!rejoined.aside.join("next").exists());
@@ -149,7 +149,7 @@ async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_dou
 
     let unreached = stage.rejoin_on(&SystemDisk).await.expect_err("no master listens");
     assert!(unreached.exit_code() == 69 && unreached.to_string().contains("m1"), "{unreached}");
-    assert!(stage.folder().join("log").exists() && stage.folder().join(QUARANTINE_FILE).exists(), "nothing is moved");
+    assert!(stage.dir().join("log").exists() && stage.dir().join(QUARANTINE_FILE).exists(), "nothing is moved");
 
     // The first answer is lost after the truth has given the id and the master list names it: the old certificate is heard
     // out once more, and the same key finds the same id.
@@ -165,7 +165,7 @@ async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_dou
 
 #[tokio::test]
 async fn a_master_that_is_alone_is_told_to_restore_a_backup() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let config = config(&home.path().join("m1"));
     let alone = rejoin(&config, true, &SystemDisk, &SystemEntropy, &SystemClock::new()).await.expect_err("alone");
@@ -178,7 +178,7 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
     let stage = Stage::new(0).await;
     stage.quarantine(0);
     stage.listen().await;
-    let old = Credentials::load(&SystemDisk, &stage.folder()).expect("a whole folder");
+    let old = Credentials::load(&SystemDisk, &stage.dir()).expect("a whole directory");
     stage.rejoin_on(&SystemDisk).await.expect("rejoined");
     let first_master = &*stage.peer.first_master;
     let successor = first_master.master_list().master(MasterId(3)).cloned().expect("it came back");
@@ -223,12 +223,12 @@ impl Disk for Ending {
         self.take(path)?;
         SystemDisk.remove(path)
     }
-    fn list(&self, folder: &Path) -> IoResult<Vec<String>> {
-        SystemDisk.list(folder)
+    fn list(&self, dir: &Path) -> IoResult<Vec<String>> {
+        SystemDisk.list(dir)
     }
-    fn make_folder(&self, folder: &Path) -> IoResult<()> {
-        self.take(folder)?;
-        SystemDisk.make_folder(folder)
+    fn make_dir(&self, dir: &Path) -> IoResult<()> {
+        self.take(dir)?;
+        SystemDisk.make_dir(dir)
     }
 }
 
@@ -238,7 +238,7 @@ async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_on
     stage.listen().await;
     let mut master = 2;
     for writes in 0.. {
-        // A time of its own, a second apart: the folder aside is named after it.
+        // A time of its own, a second apart: the directory aside is named after it.
         stage.quarantine(writes * 1_000_000);
         let ended = stage.rejoin_on(&Ending(AtomicUsize::new(usize::try_from(writes).expect("few")))).await;
         master += 1;

@@ -16,7 +16,7 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
     fs::write(pillar.path().join("web.sls"), "port: 8080\n")?;
     says(&world, 0, &format!("files push --pillar {}", pillar.path().display()), "at revision").await?;
     everywhere(&world, &third).await?;
-    let archive = world.folder.path().join("archive");
+    let archive = world.dir.path().join("archive");
     save(&world, &[0], &archive)?;
 
     // The survivor's repository is corrupt but for the first revision. A copy from the other one has the second too.
@@ -40,7 +40,7 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
         let words = [["recover", "apply", "--confirm", cluster], key.each_ref().map(String::as_str)].concat();
         master_command(&world, 0, &[words.as_slice(), &["--repositories", copy]].concat()).map(|output| said(&output))
     };
-    ensure!(apply("mistyped")?.contains("name the folder that holds files.git"));
+    ensure!(apply("mistyped")?.contains("name the directory that holds files.git"));
     let applied = apply(&repositories(&world, 1).to_string_lossy())?;
     let falls_back = format!("lost its revision {} and is at {}", third.commit.short(), second.commit.short());
     ensure!(applied.contains(&falls_back) && applied.contains("3 of 4 revisions are whole"), "{applied}");

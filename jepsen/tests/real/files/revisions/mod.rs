@@ -37,7 +37,7 @@ async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow
     says(world, 0, "cluster forecast --lose master-2", "Lagging in files: master-3").await?;
     says(world, 0, "cluster remove master-2 --yes", "1 of 2 voters have every revision of files").await?;
     says(world, 2, "files show copy", "does not have the revision").await?;
-    let save = format!("snapshot save {}", world.folder.path().join("archive").display());
+    let save = format!("snapshot save {}", world.dir.path().join("archive").display());
     says(world, 2, &save, "lacks revisions of files that belong into a backup").await?;
     ensure!(figure(world, 2, "revisions_missing").await? > 0 && figure(world, 0, "revisions_missing").await? == 0);
 

@@ -24,9 +24,9 @@ pub async fn two_pushes_leave_one_winner(world: &World) -> anyhow::Result<()> {
 }
 
 async fn push(world: &World, at: usize, uploads: &Uploads) -> anyhow::Result<Output> {
-    let tree = tempfile::tempdir_in(world.folder.path())?;
+    let tree = tempfile::tempdir_in(world.dir.path())?;
     std::fs::write(tree.path().join("copy"), format!("rival {at}"))?;
-    let socket = world.folder.path().join(format!("proxy-{at}.sock"));
+    let socket = world.dir.path().join(format!("proxy-{at}.sock"));
     let proxy = UnixListener::bind(&socket)?;
     let mut command = tokio::process::Command::new(&world.cluster.fleet.binaries().cli);
     command.args(["files", "push", "-o", "json"]).arg(tree.path());

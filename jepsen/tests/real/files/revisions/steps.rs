@@ -24,7 +24,7 @@ pub fn noise(bytes: usize) -> String {
 }
 
 pub fn try_push(world: &World, at: usize, text: &str) -> anyhow::Result<Output> {
-    let tree = tempfile::tempdir_in(world.folder.path())?;
+    let tree = tempfile::tempdir_in(world.dir.path())?;
     fs::write(tree.path().join("copy"), text)?;
     world.saltern(&[at], &["files", "push", &tree.path().to_string_lossy(), "-o", "json"])
 }
@@ -94,12 +94,12 @@ pub async fn figure(world: &World, at: usize, name: &str) -> anyhow::Result<u64>
 
 /// A master loses its repositories and cannot make new ones: a file stands in their place.
 pub fn block(world: &World, at: usize) -> anyhow::Result<()> {
-    let (folder, trash) = (repositories(world, at), tempfile::tempdir_in(world.folder.path())?);
+    let (dir, trash) = (repositories(world, at), tempfile::tempdir_in(world.dir.path())?);
     let file = trash.path().join("file");
     fs::write(&file, "")?;
-    // In one step, or the master might make the folder again in between.
+    // In one step, or the master might make the directory again in between.
     let here = rustix::fs::CWD;
-    Ok(rustix::fs::renameat_with(here, &folder, here, &file, rustix::fs::RenameFlags::EXCHANGE)?)
+    Ok(rustix::fs::renameat_with(here, &dir, here, &file, rustix::fs::RenameFlags::EXCHANGE)?)
 }
 
 pub fn unblock(world: &World, at: usize) -> anyhow::Result<()> {

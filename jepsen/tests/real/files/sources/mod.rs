@@ -1,4 +1,4 @@
-//! How files get into a cluster, with real git. The tests are transcripts in this folder, with the words of `prelude.sh`:
+//! How files get into a cluster, with real git. The tests are transcripts in this directory, with the words of `prelude.sh`:
 //!
 //! ```text
 //!   $ a line that succeeds
@@ -65,9 +65,9 @@ impl Site {
     async fn restart(&mut self) -> anyhow::Result<()> {
         for number in 0..3 {
             self.world.kill_master(number)?;
-            let folder = self.world.cluster.fleet.masters[number].config().with_extension("d");
-            fs::create_dir_all(&folder)?;
-            fs::copy(self.world.folder.path().join(format!("{}.yaml", number + 1)), folder.join("sources.yaml"))?;
+            let dir = self.world.cluster.fleet.masters[number].config().with_extension("d");
+            fs::create_dir_all(&dir)?;
+            fs::copy(self.world.dir.path().join(format!("{}.yaml", number + 1)), dir.join("sources.yaml"))?;
         }
         (0..3).try_for_each(|number| self.world.start_master(number))?;
         for number in 0..3 {
@@ -80,11 +80,11 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_pushed_is_served_by_every_master_or_refused_by_name() -> anyhow::Result<()> {
     let site = Site::up().await?;
-    site.tell("git-push.txt").and(site.tell("folder-push.txt"))
+    site.tell("git-push.txt").and(site.tell("directory-push.txt"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn folders_and_remotes_are_followed_and_their_failures_change_nothing() -> anyhow::Result<()> {
+async fn directories_and_remotes_are_followed_and_their_failures_change_nothing() -> anyhow::Result<()> {
     let mut site = Site::up().await?;
     site.tell("configure.txt")?;
     site.restart().await?;

@@ -1,4 +1,4 @@
-# The words of the transcripts. HOST, SOCKET and DATA hold the address, socket and data folder of masters 1 to 3.
+# The words of the transcripts. HOST, SOCKET and DATA hold the address, socket and data directory of masters 1 to 3.
 cd "$LAB" || exit
 umask 022
 export GIT_CONFIG_NOSYSTEM=1 GIT_CONFIG_GLOBAL=/dev/null GIT_TERMINAL_PROMPT=0 GIT_SSL_CAINFO=${DATA[1]}/ca.pem LC_ALL=C no_proxy='*'

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs on a throwaway machine: a master under the shipped unit, with a folder that it cannot read and a remote that asks for a key.
+# Runs on a throwaway machine: a master under the shipped unit, with a directory that it cannot read and a remote that asks for a key.
 set -eux
 test -e /machine/run
 trap 'journalctl -u saltern-master --no-pager | tail -20' EXIT
@@ -44,7 +44,7 @@ grep 'cannot read /srv/salt.*Permission denied' ~/said
 grep 'gitfs_remotes: .*it asks for a key' ~/said
 grep 'git_pillar: .*Host key verification failed.*known_hosts' ~/said
 
-# The command that the message names mends the folder.
+# The command that the message names mends the directory.
 $(grep -o 'setfacl[^`]*' ~/said)
 saltern secret set deploy <~/right
 update

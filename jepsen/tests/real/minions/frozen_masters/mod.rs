@@ -140,7 +140,7 @@ async fn freeze_and_wake(world: &mut World, asked: usize) -> anyhow::Result<()> 
     let seen = watcher.end().await?;
     println!("after SIGCONT: {} fresh answers, {} stale, {} refused", seen.fresh, seen.stale, seen.refused);
     ensure!(seen.wrong.is_empty(), "answers that called themselves fresh lacked what was committed: {seen:#?}");
-    told(&world.cluster.fleet.minions[MINIONS].folder.join("log"), "is rejected").await?;
+    told(&world.cluster.fleet.minions[MINIONS].dir.join("log"), "is rejected").await?;
     world.cluster.wait_for_serving(number, SETTLE).await?;
     for asked in 0..3 {
         let gone = |list: &MinionList| list.minions.iter().all(|view| view.id.as_str() != victim);

@@ -65,7 +65,7 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
     // Every minion finds its master's fan-out, and neither the misses nor the health checks are logged.
     site.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 0).await?;
     for master in &site.world.cluster.fleet.masters {
-        let log = std::fs::read_to_string(master.folder.join("log"))?;
+        let log = std::fs::read_to_string(master.dir.join("log"))?;
         ensure!(log.contains("INFO"), "{} logs nothing", master.name);
         // A busy machine may let a handshake time out, which is rightly logged.
         let is_timeout = |line: &str| line.contains("timed_out") || line.contains("no answer from");
@@ -89,25 +89,25 @@ struct Site {
 impl Site {
     /// Starts the masters, and HAProxy with the runbook's file `config`, which serves the API at `api_ports`.
     async fn new(config: &str, api_ports: &[u16]) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let net = lay_network()?;
 
         let found = Binaries::find()?;
-        let starters = folder.path().join("starters");
+        let starters = dir.path().join("starters");
         let master = net::starter(&starters, &found.master)?;
         let minion = net::starter(&starters, &found.minion)?;
         let plan = Plan {
             masters: MASTERS,
             minions: MINIONS,
-            folder: folder.path().to_owned(),
+            dir: dir.path().to_owned(),
             master_extra: format!("{CALM}profile: lan\nlog_level: info\n"),
             programs: Some(Binaries { master, minion, ..found }),
             addresses: net.masters(),
             ..Plan::default()
         };
         let cluster = Cluster::bring_up_masters(plan, &mut |_| {}).await?;
-        let proxy = start_haproxy(config, &folder.path().join("proxy"))?;
-        let world = World { cluster, folder };
+        let proxy = start_haproxy(config, &dir.path().join("proxy"))?;
+        let world = World { cluster, dir };
 
         let shell = Shell::of(&world)?;
         let token = shell.run("saltern token create outside --role admin")?;
@@ -141,7 +141,7 @@ impl Site {
                 cluster.ca_fingerprint,
                 minion.data().display()
             );
-            std::fs::create_dir_all(&minion.folder)?;
+            std::fs::create_dir_all(&minion.dir)?;
             std::fs::write(minion.config(), config)?;
             cluster.fleet.start_minion(number)?;
         }
@@ -217,7 +217,7 @@ impl Site {
     fn minion_logs(&self) -> String {
         let mut text = String::new();
         for minion in &self.world.cluster.fleet.minions {
-            let log = std::fs::read_to_string(minion.folder.join("log")).unwrap_or_default();
+            let log = std::fs::read_to_string(minion.dir.join("log")).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             text += &format!("{}:\n{}\n", minion.id, lines[lines.len().saturating_sub(8)..].join("\n"));
         }
@@ -240,10 +240,10 @@ fn lay_network() -> anyhow::Result<Net> {
 }
 
 /// Starts HAProxy with a file of the runbook, in which only the masters' addresses are replaced.
-fn start_haproxy(config: &str, folder: &Path) -> anyhow::Result<Process> {
+fn start_haproxy(config: &str, dir: &Path) -> anyhow::Result<Process> {
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/docs/runbook").join(config);
-    let path = folder.join(config);
-    std::fs::create_dir_all(folder)?;
+    let path = dir.join(config);
+    std::fs::create_dir_all(dir)?;
     std::fs::write(&path, std::fs::read_to_string(shipped)?.replace("10.1.0.", "10.77.0."))?;
 
     // Debian's package puts the program where only root's PATH looks.
@@ -253,5 +253,5 @@ fn start_haproxy(config: &str, folder: &Path) -> anyhow::Result<Process> {
 
     let arguments = ["--net=/run/netns/swarm", "haproxy", "-db", "-f", &path.display().to_string()].map(str::to_owned);
     let environment = [("PATH".to_owned(), search_path)].into();
-    Ok(Process::start("haproxy", "nsenter".as_ref(), &arguments, folder, &environment)?)
+    Ok(Process::start("haproxy", "nsenter".as_ref(), &arguments, dir, &environment)?)
 }

@@ -28,7 +28,7 @@ impl Lab {
 
     /// Writes a file below `$LAB`; that word in it becomes the path.
     pub fn write(&self, path: &str, text: &str) -> Result<()> {
-        let lab = self.world.folder.path();
+        let lab = self.world.dir.path();
         fs::create_dir_all(lab.join(path).with_file_name(""))?;
         Ok(fs::write(lab.join(path), text.replace("$LAB", &lab.to_string_lossy()))?)
     }

@@ -137,12 +137,12 @@ fn read_everything(lab: &Lab) -> Result<()> {
 /// Archives and tables are compressed, and would hide a secret from `grep`.
 fn save_rows(lab: &Lab) -> Result<()> {
     lab.run("saltern snapshot save $LAB/archive")?;
-    let (folder, mut plain) = (lab.world.folder.path(), Vec::new());
-    for part in Reader::new().push(&fs::read(folder.join("archive"))?)? {
+    let (dir, mut plain) = (lab.world.dir.path(), Vec::new());
+    for part in Reader::new().push(&fs::read(dir.join("archive"))?)? {
         if let Part::Rows { rows, .. } = part {
             plain.extend(rows.into_iter().flat_map(|(_, row)| row));
         }
     }
-    fs::write(folder.join("rows"), plain)?;
+    fs::write(dir.join("rows"), plain)?;
     lab.run("grep -q db/password $LAB/rows && grep -qF '(secret)' $LAB/rows").map(drop)
 }

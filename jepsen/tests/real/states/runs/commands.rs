@@ -118,7 +118,7 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
         ("get_file salt://../pillar/top.sls /a", 1, "may lead out of the file root"),
         ("is_cached 'salt://x?saltenv=../..'", 1, "cannot name an environment"),
         ("get_dir salt://web/site /srv", 0, "/srv/site/em pty"),
-        ("get_dir /etc /srv", 1, "a folder can only come from salt://"),
+        ("get_dir /etc /srv", 1, "a directory can only come from salt://"),
         ("recv_chunked /torn %", 1, "chunk is no base64"),
         ("push srv", 1, "has to be absolute, and without"),
         ("get_url salt://only dest=None saltenv=dev", 0, "of dev"),

@@ -23,13 +23,13 @@ impl Lab {
     }
 
     fn path(&self, path: &str) -> PathBuf {
-        self.world.folder.path().join(path)
+        self.world.dir.path().join(path)
     }
 
-    /// Writes a file, with the lab's folder for `$LAB`.
+    /// Writes a file, with the lab's directory for `$LAB`.
     fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {
         fs::create_dir_all(self.path(path).with_file_name(""))?;
-        Ok(fs::write(self.path(path), text.replace("$LAB", &self.world.folder.path().to_string_lossy()))?)
+        Ok(fs::write(self.path(path), text.replace("$LAB", &self.world.dir.path().to_string_lossy()))?)
     }
 
     fn push(&self) -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use saltern_wire::{Map, Value};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-const FOLDER: &str = "/etc/yum.repos.d";
+const DIR: &str = "/etc/yum.repos.d";
 
 /// The ways to say where a repository is. Naming one drops the others.
 const LOCATIONS: [&str; 3] = ["baseurl", "mirrorlist", "metalink"];
@@ -47,7 +47,7 @@ impl Section {
 
 fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
     let mut sections: Vec<Section> = Vec::new();
-    for path in host.children(FOLDER)?.into_iter().filter(|path| path.extension().is_some_and(|end| end == "repo")) {
+    for path in host.children(DIR)?.into_iter().filter(|path| path.extension().is_some_and(|end| end == "repo")) {
         let mut end = 0;
         for raw in host.read_config(&path)?.split_inclusive('\n') {
             let (start, line) = (end, raw.trim());
@@ -87,7 +87,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         }
         None if is_located => {
             let id = args.word("name", ".-_:")?;
-            let (path, settings) = (Path::new(FOLDER).join(format!("{id}.repo")), vec![("name".into(), id.clone())]);
+            let (path, settings) = (Path::new(DIR).join(format!("{id}.repo")), vec![("name".into(), id.clone())]);
             Section { id, path, settings, ..Section::default() }
         }
         None => return Err(ArgumentError("a new repository needs baseurl, mirrorlist or metalink".into()).into()),

@@ -51,12 +51,12 @@ impl Key {
     }
 
     pub(super) fn import(self, host: &HostMut) -> Result<(), FunctionError> {
-        let folder = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
+        let dir = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
         let key = match self.origin {
             Origin::Url { url, saltenv } => host.fetch(&url, &saltenv)?.bytes()?,
             Origin::Text(text) => text.into_bytes(),
             Origin::Server { server, ids } => {
-                let gpg = host.tool("gpg --batch --homedir").arg(folder.path().to_string_lossy());
+                let gpg = host.tool("gpg --batch --homedir").arg(dir.path().to_string_lossy());
                 host.output(&gpg.clone().args(["--keyserver", &server, "--recv-keys"]).args(&ids))?;
                 host.output(&gpg.args(["--armor", "--export"]).args(&ids))?.into_bytes()
             }
@@ -64,11 +64,11 @@ impl Key {
         let no_key = || FunctionError::Failed("The repository's key is no OpenPGP key: check key_url or key_text".into());
         let packets = packets(&key).ok_or_else(no_key)?;
         let Some(keyring) = self.keyring else {
-            let file = folder.path().join("key.gpg");
+            let file = dir.path().join("key.gpg");
             std::fs::write(&file, packets).map_err(cannot("write", &file))?;
             return host.run(&host.tool("apt-key add").arg(file.to_string_lossy()))?.checked().map(drop);
         };
-        keyring.parent().map(|folder| host.create_folders(folder)).transpose()?;
+        keyring.parent().map(|dir| host.create_dirs(dir)).transpose()?;
         // apt tells the two encodings apart by the file's name.
         let is_armored = keyring.extension().is_some_and(|extension| extension == "asc");
         host.write(keyring, if is_armored { key } else { packets }, 0o644)

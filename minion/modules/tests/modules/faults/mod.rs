@@ -34,9 +34,9 @@ macro_rules! ensure {
 
 /// What the states of a table work on.
 pub enum Root {
-    /// A folder on the small disk.
-    Folder,
-    /// The throwaway machine, of which the table moves folders to the small disk.
+    /// A directory on the small disk.
+    Directory,
+    /// The throwaway machine, of which the table moves directories to the small disk.
     Machine,
 }
 
@@ -49,9 +49,9 @@ struct Trial<'a> {
 
 /// Tries each row of a table, and fails with all that is wrong.
 pub fn check(table: &str, root: Root) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (disk, root) = match root {
-        Root::Folder => (folder.path().display().to_string(), format!("{}/host", folder.path().display())),
+        Root::Directory => (dir.path().display().to_string(), format!("{}/host", dir.path().display())),
         Root::Machine => ("/srv/disk".into(), "/".into()),
     };
     let (chosen, mut complaints) = (std::env::var("SALTERN_FAULTS").unwrap_or_default(), Vec::new());
@@ -65,8 +65,8 @@ pub fn check(table: &str, root: Root) {
             complaints.extend(wrong.iter().map(|complaint| format!("{}: {complaint}", row.function)));
         }
     }
-    // So that the folder can be removed.
-    Command::new("umount").arg(folder.path()).output().expect("umount");
+    // So that the directory can be removed.
+    Command::new("umount").arg(dir.path()).output().expect("umount");
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 }
 

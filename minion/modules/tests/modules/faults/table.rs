@@ -1,4 +1,4 @@
-//! The tables, in the files `*.txt` of this folder.
+//! The tables, in the files `*.txt` of this directory.
 //!
 //! ```text
 //!   once: SCRIPT       prepares the host
@@ -22,7 +22,7 @@
 
 use saltern_wire::Map;
 
-/// The folder of this file.
+/// The directory of this file.
 pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/faults");
 
 pub const TABLES: [&str; 4] = ["files", "system", "packages", "servers"];

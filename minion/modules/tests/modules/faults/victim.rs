@@ -1,7 +1,7 @@
 //! One state in a process of its own, which may be killed in the middle of its act.
 
 use crate::common::{INNER, again, context};
-use crate::files::sandbox::Folder;
+use crate::files::sandbox::Directory;
 use rustix::process::{Resource, Rlimit, Signal, getpid, kill_process, setrlimit};
 use saltern_modules::{Context, HostMut, StateResult, find_state};
 use saltern_wire::io::Clock;
@@ -59,7 +59,7 @@ impl Clock for Counter {
 /// A new run on a Debian below `root`.
 pub fn host(root: &str, disk: &str, clock: Arc<dyn Clock>) -> HostMut {
     let context = Context { clock, ..crate::system::context_of("Debian") };
-    HostMut::new(context, root, Rc::new(Folder(format!("{disk}/tree").into())))
+    HostMut::new(context, root, Rc::new(Directory(format!("{disk}/tree").into())))
 }
 
 /// `None` if the process was killed.

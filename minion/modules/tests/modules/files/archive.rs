@@ -49,7 +49,7 @@ fn a_doubtful_archive_is_refused_before_anything_is_unpacked() {
     let host =
         Sandbox::new(&format!("{APP}; tar -cf a.tar app; tar -C app -cf flat.tar .; tar -C srv -cPf up.tar ../app"));
     for (more, says) in [
-        (json!({"source": "/up.tar"}), "which leads out of its folder"),
+        (json!({"source": "/up.tar"}), "which leads out of its directory"),
         (json!({"source": "/flat.tar"}), "does not have a single top-level directory"),
         (json!({"source": "/a.rar"}), "does not tell the format"),
         (json!({"source_hash": "0".repeat(64)}), "does not match actual checksum"),

@@ -76,7 +76,7 @@ fn a_link_that_appears_between_look_and_act_is_not_followed() {
 }
 
 #[test]
-fn no_path_leads_out_of_the_root_folder() {
+fn no_path_leads_out_of_the_root_directory() {
     let outside = Sandbox::new("");
     let host = Sandbox::new(&format!("ln -s {} l", outside.real("")));
     for name in [format!("/../../../..{}/a", outside.real("")), "/l/b".into()] {
@@ -134,7 +134,7 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
 }
 
 #[test]
-fn an_edited_file_does_not_inherit_the_default_acl_of_its_folder() {
+fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
     let host = Sandbox::new("echo a >srv/f");
     // Version 2; then tag, rights and id for the owner, user 1, the group, the mask and others.
     let acl = hex::decode(

@@ -56,7 +56,7 @@ fn a_function_does_no_more_than_its_name_says() {
         ("file.get_hash /f crc", "is no hash function"),
         ("file.check_hash /f 12", "file_hash has to be like"),
         ("file.write /f a=b", "write a line with an equals sign"),
-        ("file.remove /srv/..", "it is the root folder"),
+        ("file.remove /srv/..", "it is the root directory"),
         ("file.move /f /srv", "remove it first"),
         ("archive.tar 'x --to-command=id' @/f", "use cmd.run for others"),
         ("archive.tar 'xI id' @/f", "use cmd.run for others"),

@@ -1,4 +1,4 @@
-//! `git.*`, against a repository in the folder `up`.
+//! `git.*`, against a repository in the directory `up`.
 
 use super::sandbox::{Sandbox, with};
 use serde_json::{Value, json};

@@ -1,10 +1,10 @@
-//! States and functions that work on files and run commands, each in a root folder of its own.
+//! States and functions that work on files and run commands, each in a root directory of its own.
 
 mod archive;
 mod cmd;
 mod edits;
 mod faults;
-mod folders;
+mod dirs;
 mod functions;
 mod git;
 mod managed;

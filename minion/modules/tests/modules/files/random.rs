@@ -1,6 +1,6 @@
-//! Random folders with a random state for each, and the laws that hold for all of them. `long::files` gives the same to stock Salt.
+//! Random directories with a random state for each, and the laws that hold for all of them. `long::files` gives the same to stock Salt.
 
-use super::sandbox::{Folder, is_root, snapshot};
+use super::sandbox::{Directory, is_root, snapshot};
 use crate::common::context;
 use saltern_modules::{HostMut, StateResult, find_state};
 use serde_json::{Value, json};
@@ -30,9 +30,9 @@ const LINES: [&str; 12] = [
 /// Only root can give files away.
 static HAS_OWNERS: LazyLock<bool> = LazyLock::new(is_root);
 
-/// A state, and the folder that it works in. Its sources lie in `srv/SEED` beside that folder.
+/// A state, and the directory that it works in. Its sources lie in `srv/SEED` beside that directory.
 pub struct Case {
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     pub function: &'static str,
     pub arguments: Value,
 }
@@ -55,17 +55,17 @@ impl Dice {
         lines.join("\n") + self.pick(&["\n", "\n", "\n", ""])
     }
 
-    /// `f` is always a file and `d` a folder; the others are anything or nothing. A source has only what a state tree can hold.
-    fn fill(&mut self, folder: &Path, depth: usize, is_source: bool) {
-        fs::create_dir_all(folder).expect("a folder");
+    /// `f` is always a file and `d` a directory; the others are anything or nothing. A source has only what a state tree can hold.
+    fn fill(&mut self, dir: &Path, depth: usize, is_source: bool) {
+        fs::create_dir_all(dir).expect("a directory");
         let odd: &[u8] = if is_source { "é x".as_bytes() } else { b"\xff\xfe x" };
         for name in [b"f", b"d", b"a", b"b", odd] {
-            let path = folder.join(OsStr::from_bytes(name));
+            let path = dir.join(OsStr::from_bytes(name));
             let kind = if name == b"f" || name == b"d" { name[0] } else { self.pick(b"ffdl---") };
             match kind {
                 b'f' => fs::write(&path, self.text()).expect("a file"),
                 b'd' if depth > 0 => self.fill(&path, depth - 1, is_source),
-                b'd' => fs::create_dir(&path).expect("a folder"),
+                b'd' => fs::create_dir(&path).expect("a directory"),
                 b'l' => {
                     symlink(if is_source { "f" } else { self.pick(&["f", "d", "nothing"]) }, &path).expect("a link")
                 }
@@ -86,9 +86,9 @@ impl Case {
     /// The same seed gives the same case in any `base`.
     pub fn new(base: &Path, seed: u32) -> Self {
         let mut dice = Dice(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof());
-        let folder = base.join(seed.to_string());
-        dice.fill(&folder, 2, false);
-        let states = states(&folder, &format!("salt://{seed}"), &dice.text());
+        let dir = base.join(seed.to_string());
+        dice.fill(&dir, 2, false);
+        let states = states(&dir, &format!("salt://{seed}"), &dice.text());
         let (function, choices) = dice.pick(&states);
         if function == "file.recurse" || function == "file.managed" {
             dice.fill(&base.join(format!("srv/{seed}")), 1, true);
@@ -100,21 +100,21 @@ impl Case {
                 arguments[key.trim_end_matches('?')] = dice.pick(values.as_array().expect("a list"));
             }
         }
-        Self { folder, function, arguments }
+        Self { dir, function, arguments }
     }
 
     pub fn run(&self, test: bool) -> StateResult {
-        let host = HostMut::new(context(), "/", Rc::new(Folder(self.folder.with_file_name("srv"))));
+        let host = HostMut::new(context(), "/", Rc::new(Directory(self.dir.with_file_name("srv"))));
         find_state(self.function).expect("a state").run(&host, self.arguments.as_object().expect("a mapping"), test)
     }
 }
 
 /// Functions with the values to choose from for each argument. One that ends in `?` may be left out.
-fn states(folder: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
-    let paths = |names: &str| json!(names.split(' ').map(|name| folder.join(name)).collect::<Vec<_>>());
-    let (any, files, folders) =
+fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
+    let paths = |names: &str| json!(names.split(' ').map(|name| dir.join(name)).collect::<Vec<_>>());
+    let (any, files, dirs) =
         (paths("f d a b d/a a/b new new/x/y"), paths("f d/f d/d/f a"), paths("d d d/d a new new/x"));
-    let (modes, folder_modes, user, group) = (
+    let (modes, dir_modes, user, group) = (
         json!(["0644", 600, "4750"]),
         json!(["0755", 700, "2770"]),
         json!(["root", "daemon", 2]),
@@ -137,39 +137,39 @@ fn states(folder: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
             "file.managed",
             json!({
                 "name": any, "contents?": [text, ["x", 1, true], 5], "contents_newline?": no, "mode?": modes, "user?": user,
-                "group?": group, "makedirs?": yes, "dir_mode?": folder_modes, "replace?": no, "create?": [true, false],
+                "group?": group, "makedirs?": yes, "dir_mode?": dir_modes, "replace?": no, "create?": [true, false],
             }),
         ),
         (
             "file.managed",
             json!({
-                "name": any, "source": [format!("{tree}/f"), [format!("{tree}/no"), format!("{tree}/d/f")], folder.join("d/d/f")],
+                "name": any, "source": [format!("{tree}/f"), [format!("{tree}/no"), format!("{tree}/d/f")], dir.join("d/d/f")],
                 "mode?": ["keep", "0640"], "user?": user, "makedirs?": yes, "follow_symlinks?": no,
             }),
         ),
         (
             "file.directory",
             json!({
-                "name": any, "mode?": folder_modes, "user?": user, "group?": group, "makedirs?": yes, "force?": yes,
+                "name": any, "mode?": dir_modes, "user?": user, "group?": group, "makedirs?": yes, "force?": yes,
                 "allow_symlink?": no, "backupname?": paths("old"), "follow_symlinks?": yes,
             }),
         ),
         (
             "file.directory",
             json!({
-                "name": folders, "dir_mode?": folder_modes, "file_mode?": modes, "user?": user, "group?": group, "max_depth?": [0, 1],
+                "name": dirs, "dir_mode?": dir_modes, "file_mode?": modes, "user?": user, "group?": group, "max_depth?": [0, 1],
                 "recurse": [["user", "group", "mode"], ["mode"], ["mode", "ignore_files"], ["user", "ignore_dirs"]],
                 "children_only?": yes,
             }),
         ),
-        ("file.directory", json!({"name": folders, "clean": yes, "exclude_pat?": ["f", "d*", "E@^(a|d)"]})),
+        ("file.directory", json!({"name": dirs, "clean": yes, "exclude_pat?": ["f", "d*", "E@^(a|d)"]})),
         (
             "file.recurse",
             json!({
-                "name": folders, "source": [tree], "clean?": yes, "user?": user, "dir_mode?": folder_modes, "maxdepth?": [0, 1],
+                "name": dirs, "source": [tree], "clean?": yes, "user?": user, "dir_mode?": dir_modes, "maxdepth?": [0, 1],
                 "file_mode?": ["keep", 640], "include_empty?": yes, "keep_symlinks?": yes, "force_symlinks": yes,
                 "include_pat?": ["*f", "E@^[df]"], "exclude_pat?": ["a*"], "replace?": [true, false],
-                // Salt makes the folders in a random order, on which an inherited group would depend.
+                // Salt makes the directories in a random order, on which an inherited group would depend.
                 "group": group,
             }),
         ),
@@ -177,7 +177,7 @@ fn states(folder: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
             "file.symlink",
             json!({
                 "name": any, "target": ["f", "./d/", "nothing"], "force?": yes, "makedirs?": yes, "backupname?": ["old"],
-                "user?": ["daemon"], "group?": group, "mode?": folder_modes, "inherit_user_and_group?": yes,
+                "user?": ["daemon"], "group?": group, "mode?": dir_modes, "inherit_user_and_group?": yes,
             }),
         ),
         ("file.absent", json!({"name": any})),
@@ -244,15 +244,15 @@ fn states(folder: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
 }
 
 #[test]
-fn on_random_folders_a_look_foretells_each_change_and_a_second_run_makes_none() {
+fn on_random_directories_a_look_foretells_each_change_and_a_second_run_makes_none() {
     let mut changed = 0;
     for seed in 0..300 {
-        let base = tempfile::tempdir().expect("a folder");
+        let base = tempfile::tempdir().expect("a directory");
         let case = Case::new(base.path(), seed);
         let about = format!("seed {seed}: {} {}", case.function, case.arguments);
-        let (before, foretold) = (snapshot(&case.folder), case.run(true));
-        assert_eq!(snapshot(&case.folder), before, "the look wrote: {about}");
-        let (report, after) = (case.run(false), snapshot(&case.folder));
+        let (before, foretold) = (snapshot(&case.dir), case.run(true));
+        assert_eq!(snapshot(&case.dir), before, "the look wrote: {about}");
+        let (report, after) = (case.run(false), snapshot(&case.dir));
         if after != before {
             assert!(foretold.result.is_none() && report.changes != json!({}), "{about}: {foretold:?} {report:?}");
             changed += 1;
@@ -264,7 +264,7 @@ fn on_random_folders_a_look_foretells_each_change_and_a_second_run_makes_none() 
             || case.function == "file.recurse" && before.iter().any(|line| line.contains(" 120777 "));
         if report.result == Some(true) && !repeats {
             assert_eq!(foretold.result.is_none(), after != before, "{about}: {foretold:?}");
-            assert_eq!((case.run(false).changes, snapshot(&case.folder)), (json!({}), after), "{about}");
+            assert_eq!((case.run(false).changes, snapshot(&case.dir)), (json!({}), after), "{about}");
         }
     }
     assert!(changed > 120, "only {changed} cases changed anything");

@@ -1,4 +1,4 @@
-//! A host in a temporary folder, with its state tree in `srv/`, and the steps that every state has to pass.
+//! A host in a temporary directory, with its state tree in `srv/`, and the steps that every state has to pass.
 
 use crate::common::context;
 use saltern_modules::{FunctionError, HostMut, Invocation, NoTree, Outcomes, StateResult, Template, Tree, TreeEntry, find_state};
@@ -14,25 +14,25 @@ use tempfile::TempDir;
 
 pub struct Sandbox {
     pub host: HostMut,
-    folder: TempDir,
+    dir: TempDir,
 }
 
-/// Files of a folder. Templates and serializers are the engine's: here a "template" is a list of variables, and gives their values.
-pub struct Folder(pub PathBuf);
+/// Files of a directory. Templates and serializers are the engine's: here a "template" is a list of variables, and gives their values.
+pub struct Directory(pub PathBuf);
 
-impl Tree for Folder {
+impl Tree for Directory {
     fn file(&self, _: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
         Ok(Some(self.0.join(path)).filter(|path| path.is_file()))
     }
 
-    fn list(&self, _: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
-        let folder = self.0.join(folder);
+    fn list(&self, _: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
+        let dir = self.0.join(dir);
         let entry = |path: &str| TreeEntry {
             path: path.into(),
-            is_folder: folder.join(path).is_dir(),
-            link: folder.join(path).read_link().ok().map(|target| target.display().to_string()),
+            is_dir: dir.join(path).is_dir(),
+            link: dir.join(path).read_link().ok().map(|target| target.display().to_string()),
         };
-        Ok(folder.is_dir().then(|| sh(&folder, r"find -L . -mindepth 1 -printf '%P\n'").lines().map(entry).collect()))
+        Ok(dir.is_dir().then(|| sh(&dir, r"find -L . -mindepth 1 -printf '%P\n'").lines().map(entry).collect()))
     }
 
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
@@ -53,19 +53,19 @@ impl Tree for Folder {
 impl Sandbox {
     /// One that `script` has filled.
     pub fn new(script: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        sh(folder.path(), &format!("chmod 755 .; mkdir srv; {script}"));
-        Self { host: HostMut::new(context(), folder.path(), Rc::new(Folder(folder.path().join("srv")))), folder }
+        let dir = tempfile::tempdir().expect("a directory");
+        sh(dir.path(), &format!("chmod 755 .; mkdir srv; {script}"));
+        Self { host: HostMut::new(context(), dir.path(), Rc::new(Directory(dir.path().join("srv")))), dir }
     }
 
     /// Where a path of the sandbox is for programs.
     pub fn real(&self, path: &str) -> String {
-        format!("{}{path}", self.folder.path().display())
+        format!("{}{path}", self.dir.path().display())
     }
 
     #[track_caller]
     pub fn sh(&self, script: &str) -> String {
-        sh(self.folder.path(), script)
+        sh(self.dir.path(), script)
     }
 
     pub fn run(&self, state: &str, arguments: &Value, test: bool) -> StateResult {
@@ -75,10 +75,10 @@ impl Sandbox {
     /// The look foretells a change and makes none, the act makes it, and then neither finds more to do. Returns the changes.
     #[track_caller]
     pub fn converges(&self, state: &str, arguments: Value) -> Value {
-        let before = snapshot(self.folder.path());
+        let before = snapshot(self.dir.path());
         let foretold = self.run(state, &arguments, true);
         assert!(foretold.result.is_none() && foretold.changes != json!({}) && !foretold.may_run, "{foretold:?}");
-        assert_eq!(snapshot(self.folder.path()), before, "the look changed something");
+        assert_eq!(snapshot(self.dir.path()), before, "the look changed something");
         let report = self.run(state, &arguments, false);
         assert!(report.result == Some(true) && report.changes != json!({}), "{report:?}");
         self.holds(state, arguments);
@@ -87,12 +87,12 @@ impl Sandbox {
 
     #[track_caller]
     pub fn holds(&self, state: &str, arguments: Value) {
-        let before = snapshot(self.folder.path());
+        let before = snapshot(self.dir.path());
         for test in [true, false] {
             let report = self.run(state, &arguments, test);
             assert!(report.result == Some(true) && report.changes == json!({}), "{report:?}");
         }
-        assert_eq!(snapshot(self.folder.path()), before);
+        assert_eq!(snapshot(self.dir.path()), before);
     }
 
     #[track_caller]
@@ -104,12 +104,12 @@ impl Sandbox {
     /// It fails, and has changed nothing.
     #[track_caller]
     pub fn refuses(&self, state: &str, arguments: Value, says: &str) {
-        let before = snapshot(self.folder.path());
+        let before = snapshot(self.dir.path());
         self.fails(state, arguments, says);
-        assert_eq!(snapshot(self.folder.path()), before);
+        assert_eq!(snapshot(self.dir.path()), before);
     }
 
-    /// The value of a call as an operator types it. `@` stands for the sandbox's real folder.
+    /// The value of a call as an operator types it. `@` stands for the sandbox's real directory.
     #[track_caller]
     pub fn call(&self, line: &str) -> Value {
         self.try_call(line).expect(line).value
@@ -145,13 +145,13 @@ impl Sandbox {
     }
 }
 
-/// Runs a script in a folder and returns what it printed, without the last line break.
+/// Runs a script in a directory and returns what it printed, without the last line break.
 #[track_caller]
-pub fn sh(folder: &Path, script: &str) -> String {
+pub fn sh(dir: &Path, script: &str) -> String {
     let output = Command::new("sh")
         .args(["-ec", &format!("umask 022; {script}")])
         .env("LC_ALL", "C")
-        .current_dir(folder)
+        .current_dir(dir)
         .output()
         .expect("sh");
     assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
@@ -159,17 +159,17 @@ pub fn sh(folder: &Path, script: &str) -> String {
     text.strip_suffix('\n').unwrap_or(&text).to_owned()
 }
 
-/// A line for everything in a folder: name, mode, owner, and content or target.
-pub fn snapshot(folder: &Path) -> BTreeSet<String> {
+/// A line for everything in a directory: name, mode, owner, and content or target.
+pub fn snapshot(dir: &Path) -> BTreeSet<String> {
     let host = HostMut::new(context(), "/", Rc::new(NoTree));
     let line = |(path, found): (PathBuf, std::fs::Metadata)| {
         let bytes = if found.is_file() { std::fs::read(&path).expect("a file") } else { Vec::new() };
         let content =
             if bytes.len() > 300 { blake3::hash(&bytes).to_string() } else { bytes.escape_ascii().to_string() };
-        let (name, target) = (path.strip_prefix(folder).expect("within"), path.read_link().unwrap_or_default());
+        let (name, target) = (path.strip_prefix(dir).expect("within"), path.read_link().unwrap_or_default());
         format!("{name:?} {:o} {}:{} {content}{}", found.mode(), found.uid(), found.gid(), target.display())
     };
-    host.walk(folder, usize::MAX).expect("a folder").into_iter().map(line).collect()
+    host.walk(dir, usize::MAX).expect("a directory").into_iter().map(line).collect()
 }
 
 /// `base` with the keys of `more`.

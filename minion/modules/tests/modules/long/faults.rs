@@ -1,4 +1,4 @@
-//! The table of [`crate::faults`] that needs no more than a root folder.
+//! The table of [`crate::faults`] that needs no more than a root directory.
 
 use crate::common::may_mount;
 use crate::faults::{self, Root};
@@ -7,6 +7,6 @@ use crate::faults::{self, Root};
 fn states_of_files_go_on_after_a_full_disk_or_a_kill() {
     faults::run_if_victim();
     if may_mount() {
-        faults::check("files", Root::Folder);
+        faults::check("files", Root::Directory);
     }
 }

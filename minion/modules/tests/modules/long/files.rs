@@ -1,4 +1,4 @@
-//! Random states of `file` on random folders: stock Salt gets one copy and Saltern another, and both have to leave the same behind.
+//! Random states of `file` on random directories: stock Salt gets one copy and Saltern another, and both have to leave the same behind.
 //!
 //! `SALTERN_FILE_CASES=5000` tries more.
 
@@ -46,11 +46,11 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
     let is_passed_over = |(key, word)| !arguments[key].is_null() && !recursed.contains::<&str>(word);
     Some(match case.function {
         _ if said.contains("An exception occurred") => "Salt crashes",
-        "file.directory" if path.is_symlink() && !arguments["user"].is_null() => "a link to a folder keeps its owner",
+        "file.directory" if path.is_symlink() && !arguments["user"].is_null() => "a link to a directory keeps its owner",
         "file.recurse"
-            if !sh(&case.folder, &format!("find '{0}' '{0}/' -type l -xtype d || :", path.display())).is_empty() =>
+            if !sh(&case.dir, &format!("find '{0}' '{0}/' -type l -xtype d || :", path.display())).is_empty() =>
         {
-            "a link to a folder keeps its owner"
+            "a link to a directory keeps its owner"
         }
         "file.recurse" if arguments["user"].is_number() && said.contains("unable to set ownership") => {
             "the owner of a link is a number"
@@ -66,7 +66,7 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
                 && said.contains("in the correct state")
                 && [("user", "user"), ("group", "group"), ("dir_mode", "mode")].into_iter().any(is_passed_over) =>
         {
-            "Salt overlooks the folder itself"
+            "Salt overlooks the directory itself"
         }
         "file.replace"
             if salts["changes"] != json!({})
@@ -114,12 +114,12 @@ fn random_file_states_leave_what_stock_salt_leaves() {
     let count: u32 = std::env::var("SALTERN_FILE_CASES").map_or(300, |count| count.parse().expect("a number"));
     let (mut tally, mut differences) = (BTreeMap::<&str, u32>::new(), Vec::new());
     for seeds in (0..count.div_ceil(BATCH)).map(|batch| batch * BATCH..(batch + 1) * BATCH) {
-        let [theirs, ours] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+        let [theirs, ours] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
         let results = salt(theirs.path(), seeds.clone());
         for seed in seeds {
             let (case, salts) = (Case::new(ours.path(), seed), &results[seed.to_string()]);
             let (excuse, report) = (excuse(&case, salts), case.run(false));
-            let (left, right) = (snapshot(&theirs.path().join(seed.to_string())), snapshot(&case.folder));
+            let (left, right) = (snapshot(&theirs.path().join(seed.to_string())), snapshot(&case.dir));
             let is_equal = left == right && (salts["changes"] == json!({})) == (report.changes == json!({}));
             let verdict = match (salts["result"].as_bool(), report.result) {
                 (Some(false), Some(false)) => Some("refused by both"),

@@ -1,4 +1,4 @@
-//! The execution functions `alternatives.*`, with Debian's own program below a root folder.
+//! The execution functions `alternatives.*`, with Debian's own program below a root directory.
 
 use super::{answers, host};
 use crate::files::sandbox::allows;

@@ -1,4 +1,4 @@
-//! Packages, services, accounts and settings, below a root folder. What needs a whole machine is in `long::machine`.
+//! Packages, services, accounts and settings, below a root directory. What needs a whole machine is in `long::machine`.
 
 mod accounts;
 mod alternatives;
@@ -10,7 +10,7 @@ mod ssh_auth;
 pub mod scenarios;
 
 use crate::common::context;
-use crate::files::sandbox::{Folder, Sandbox};
+use crate::files::sandbox::{Directory, Sandbox};
 use saltern_modules::{Context, HostMut};
 use serde_json::json;
 use std::rc::Rc;
@@ -19,10 +19,10 @@ use std::sync::Arc;
 /// The top of the repository.
 pub const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// The folder of this file.
+/// The directory of this file.
 pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/system");
 
-/// A host of this `os_family`, whose root folder `script` has filled.
+/// A host of this `os_family`, whose root directory `script` has filled.
 pub fn host(os_family: &str, script: &str) -> Sandbox {
     let mut sandbox = Sandbox::new(&format!("mkdir -p etc usr/bin; {script}"));
     let root = sandbox.real("");
@@ -32,7 +32,7 @@ pub fn host(os_family: &str, script: &str) -> Sandbox {
 
 /// A handle for `root`, with the sandbox's `srv` as its file root.
 pub fn handle(sandbox: &Sandbox, os_family: &str, root: &str) -> HostMut {
-    HostMut::new(context_of(os_family), root, Rc::new(Folder(sandbox.real("/srv").into())))
+    HostMut::new(context_of(os_family), root, Rc::new(Directory(sandbox.real("/srv").into())))
 }
 
 /// A minion with the grains of this `os_family`.

@@ -20,13 +20,13 @@ pub fn tell(provider: &str, recording: Option<&str>) -> String {
         "docker" => ("Debian", "", docker),
         _ => ("Debian", "", cron),
     };
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     if let Some(recording) = recording {
-        std::fs::write(folder.path().join("expected"), recording).expect("written");
+        std::fs::write(dir.path().join("expected"), recording).expect("written");
     }
     let tools = format!("for tool in {TOOLS}; do ln -s '{HERE}/tool' usr/bin/$tool; done");
-    scenario(&host(os_family, &format!("{tools}; ln -s '{}' transcript; {script}", folder.path().display())));
-    std::fs::read_to_string(folder.path().join("actual")).expect("a transcript")
+    scenario(&host(os_family, &format!("{tools}; ln -s '{}' transcript; {script}", dir.path().display())));
+    std::fs::read_to_string(dir.path().join("actual")).expect("a transcript")
 }
 
 fn packages(host: &Sandbox) {

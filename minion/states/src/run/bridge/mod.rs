@@ -75,9 +75,9 @@ impl Sources {
         if self.bridged.environments.borrow().iter().any(|known| known == environment) {
             return Ok(());
         }
-        for folder in OwnPython::FOLDERS {
-            for entry in self.list(environment, folder)?.into_iter().flatten().filter(|entry| !entry.is_folder) {
-                let path = format!("{folder}/{}", entry.path);
+        for dir in OwnPython::DIRS {
+            for entry in self.list(environment, dir)?.into_iter().flatten().filter(|entry| !entry.is_dir) {
+                let path = format!("{dir}/{}", entry.path);
                 self.bridged.own.borrow_mut().add(&*self.files(), environment, &path).map_err(failed)?;
                 // A process that runs already does not have it.
                 self.bridged.bridge.take();

@@ -5,7 +5,7 @@
 use crate::run::engine::{Engine, Site, Sources, failed};
 use crate::settings::StateSettings;
 use saltern_bridge::{OwnPython, Request};
-use saltern_modules::folder::Folder;
+use saltern_modules::dir::Directory;
 use saltern_modules::grains;
 use saltern_modules::{Args, Context, FunctionError, Invocation, Outcomes, Stopper};
 use saltern_pubsub::disk::SystemDisk;
@@ -16,7 +16,7 @@ use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// In the data folder: a digest of each file of the tree's Python at the last sync.
+/// In the data directory: a digest of each file of the tree's Python at the last sync.
 const SYNCED: &str = "synced";
 
 impl Engine {
@@ -54,13 +54,13 @@ impl Sources {
         if let Some(environment) = named.split(',').find(|name| *name != BASE && !known.iter().any(|one| one == name)) {
             return Err(failed(format!("there is no environment '{environment}': name one of {known:?}")));
         }
-        let (own, mut synced) = (self.own_python()?, self.folder().map(SYNCED).unwrap_or_default());
+        let (own, mut synced) = (self.own_python()?, self.dir().map(SYNCED).unwrap_or_default());
         let mut changed = Map::new();
-        for folder in OwnPython::FOLDERS.into_iter().filter(|folder| kind == "all" || folder[1..] == *kind) {
+        for dir in OwnPython::DIRS.into_iter().filter(|dir| kind == "all" || dir[1..] == *kind) {
             let latest: BTreeMap<_, _> = own.files.iter().map(|(environment, path)| (path, environment)).collect();
-            synced.retain(|path, _| !path.starts_with(folder) || latest.contains_key(&path));
+            synced.retain(|path, _| !path.starts_with(dir) || latest.contains_key(&path));
             let mut names = Vec::new();
-            for (path, environment) in latest.into_iter().filter(|(path, _)| path.starts_with(folder)) {
+            for (path, environment) in latest.into_iter().filter(|(path, _)| path.starts_with(dir)) {
                 if !self.settings.salt.bridge {
                     return Err(failed(Place { file: path.clone(), line: 1 }.needs_bridge("Python")));
                 }
@@ -70,7 +70,7 @@ impl Sources {
                     names.push(path[1..].trim_end_matches(".py").replace('/', "."));
                 }
             }
-            changed.insert(folder[1..].into(), names.into());
+            changed.insert(dir[1..].into(), names.into());
         }
         self.keep(SYNCED, &synced)?;
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
@@ -79,12 +79,12 @@ impl Sources {
     /// All grains, if those of the tree are not the ones that this call began with. By then the masters have them.
     fn sync_grains(&self) -> Result<Option<Map>, FunctionError> {
         let (context, salt) = (&self.templates.context, &self.settings.salt);
-        let kept = self.folder().map(grains::OF_TREE).unwrap_or_default();
+        let kept = self.dir().map(grains::OF_TREE).unwrap_or_default();
         let module = if salt.bridge { self.own_python()?.grains() } else { None };
         if module.is_none() && kept.is_empty() {
             return Ok(None);
         }
-        let (mut facts, set) = (grains::host_facts(), self.folder().grains().unwrap_or_default());
+        let (mut facts, set) = (grains::host_facts(), self.dir().grains().unwrap_or_default());
         let merged = |facts: &Map| grains::merged(&context.id, facts, &salt.grains, &set);
         // A module must not see what it gave the last time: one that adds to a list would add again.
         let found = module.map(|place| self.run_grains(&place, &merged(&facts))).transpose()?.unwrap_or_default();
@@ -115,19 +115,19 @@ impl Sources {
                 return self.keep(grains::OF_TREE, kept).and(Err(failed(cause)));
             }
         } else if self.option("master").is_null() {
-            // A user who may not write the data folder has the grains for this call.
+            // A user who may not write the data directory has the grains for this call.
             let _ = self.keep(grains::OF_TREE, found);
         }
         Ok(())
     }
 
-    fn folder(&self) -> Folder {
-        Folder::at(Arc::new(SystemDisk), &self.bridged.data_dir)
+    fn dir(&self) -> Directory {
+        Directory::at(Arc::new(SystemDisk), &self.bridged.data_dir)
     }
 
     fn keep(&self, name: &str, map: &Map) -> Result<(), FunctionError> {
-        Folder::open(Arc::new(SystemDisk), &self.bridged.data_dir)
-            .and_then(|folder| folder.keep_map(name, map))
+        Directory::open(Arc::new(SystemDisk), &self.bridged.data_dir)
+            .and_then(|dir| dir.keep_map(name, map))
             .map_err(failed)
     }
 }

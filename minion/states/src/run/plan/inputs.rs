@@ -86,8 +86,8 @@ impl Tree for RecordingTree {
         self.tree.mode(saltenv, path).inspect(|mode| self.note(format!("mode {path}"), || format!("{mode:?}")))
     }
 
-    fn list(&self, saltenv: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
-        self.tree.list(saltenv, folder).inspect(|all| self.note(format!("list {folder}"), || format!("{all:?}")))
+    fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
+        self.tree.list(saltenv, dir).inspect(|all| self.note(format!("list {dir}"), || format!("{all:?}")))
     }
 
     /// Only the rendered text counts, in place of the template and of all that it read.

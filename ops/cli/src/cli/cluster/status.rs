@@ -144,7 +144,7 @@ fn version(member: &MemberStatus) -> String {
 fn backup_of(backup: &BackupStatus) -> Value {
     let age = backup.age_seconds.map_or_else(|| "there is none yet".to_owned(), |age| format!("{age} s"));
     json!({
-        "folder": backup.folder,
+        "dir": backup.dir,
         "newest": backup.newest.as_deref().unwrap_or("none"),
         "age": age,
         "bytes": backup.bytes,
@@ -298,7 +298,7 @@ mod tests {
     fn scheduled_backups_are_shown_with_their_age_and_their_failure() {
         let mut page = page();
         let backup =
-            BackupStatus { folder: "/b".into(), newest: Some("x.archive".into()), kept: 2, ..BackupStatus::default() };
+            BackupStatus { dir: "/b".into(), newest: Some("x.archive".into()), kept: 2, ..BackupStatus::default() };
         page.status.backup = Some(BackupStatus { age_seconds: Some(75), ..backup.clone() });
         let nested = style::plain(&text(&page, Format::Nested));
         assert!(nested.contains("age:\n        75 s") && nested.contains("last attempt:\n        done"), "{nested}");

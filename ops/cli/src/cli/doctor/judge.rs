@@ -56,11 +56,11 @@ pub struct Reached {
 /// What was measured on this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Local {
-    /// The folder that was measured.
-    pub folder: String,
+    /// The directory that was measured.
+    pub dir: String,
     /// Median and 99th percentile of a synced write of 4 KiB, in microseconds, or why there is none.
     pub sync_us: Option<Result<(u64, u64), String>>,
-    /// Free and all bytes of the folder's disk.
+    /// Free and all bytes of the directory's disk.
     pub space: Option<(u64, u64)>,
     /// Most open files of every `saltern-master` that runs here, by process id.
     pub files_max: BTreeMap<u32, u64>,
@@ -75,7 +75,7 @@ pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
         return Some(Finding::error("minions", id, CLONED, remedy_for_clone(&minion.id)));
     }
     let remedy = format!(
-        "make room, or make the folder writable: by `saltern run {id} cmd.run …` while its reserve lasts, else on the host"
+        "make room, or make the directory writable: by `saltern run {id} cmd.run …` while its reserve lasts, else on the host"
     );
     minion.storage_error.as_ref().map(|trouble| Finding::error("minions", id, trouble, remedy))
 }
@@ -257,7 +257,7 @@ fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
                 "backups",
                 answered_by,
                 text,
-                format!("look at {} and at the log of {answered_by}", backup.folder),
+                format!("look at {} and at the log of {answered_by}", backup.dir),
             )
         }
         Some(age) => {
@@ -356,10 +356,10 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
         }
         None => {}
     }
-    findings.extend(local.sync_us.as_ref().map(|measured| sync(&local.folder, measured)));
+    findings.extend(local.sync_us.as_ref().map(|measured| sync(&local.dir, measured)));
     if let Some((free, all)) = local.space.filter(|(_, all)| *all > 0) {
         let percent = free.saturating_mul(100) / all;
-        let text = format!("{percent} % of the disk of {} are free ({} MiB)", local.folder, free / (1 << 20));
+        let text = format!("{percent} % of the disk of {} are free ({} MiB)", local.dir, free / (1 << 20));
         let remedy = "free some, or lower keep_jobs_seconds: saltern config set keep_jobs_seconds 3600";
         findings.push(match percent {
             0..FREE_WRONG_PERCENT => Finding::error("disk", here, text, remedy),
@@ -382,18 +382,18 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
     findings
 }
 
-fn sync(folder: &str, measured: &Result<(u64, u64), String>) -> Finding {
+fn sync(dir: &str, measured: &Result<(u64, u64), String>) -> Finding {
     let here = "this machine";
     match measured {
         Err(cause) => Finding::warning(
             "disk",
             here,
-            format!("no sync was measured in {folder}: {cause}"),
+            format!("no sync was measured in {dir}: {cause}"),
             "run it on a master, as its user, or give --data-dir",
         ),
         Ok((p50, p99)) => {
             let text = format!(
-                "a synced write of 4 KiB in {folder} takes {} (p99 {})",
+                "a synced write of 4 KiB in {dir} takes {} (p99 {})",
                 latency(*p50, 2),
                 latency(*p99, 2)
             );
@@ -465,11 +465,11 @@ mod tests {
         check(&judged(|s| s["timing"]["latency_warning"] = json!("too far")), "round_trips", Verdict::Error, "too far");
         check(&judged(|s| s["timing"]["mismatched_masters"] = json!(["m3"])), "round_trips", Verdict::Warning, "m3");
         let backup = |s: &mut serde_json::Value| {
-            s["backup"] = json!({"folder": "/b", "bytes": 0, "kept": 0, "failure": "no space"});
+            s["backup"] = json!({"dir": "/b", "bytes": 0, "kept": 0, "failure": "no space"});
         };
         check(&judged(backup), "backups", Verdict::Error, "no space");
         let old = |s: &mut serde_json::Value| {
-            s["backup"] = json!({"folder": "/b", "bytes": 9, "kept": 1, "age_seconds": 999_999});
+            s["backup"] = json!({"dir": "/b", "bytes": 9, "kept": 1, "age_seconds": 999_999});
         };
         check(&judged(old), "backups", Verdict::Warning, "277 h old");
         let one = |s: &mut serde_json::Value| {
@@ -518,7 +518,7 @@ mod tests {
     fn this_machine_is_judged() {
         let local = |change: fn(&mut Local)| {
             let mut local = Local {
-                folder: "/d".into(),
+                dir: "/d".into(),
                 sync_us: Some(Ok((900, 4_000))),
                 space: Some((50 << 30, 100 << 30)),
                 files_max: [(7, 65_536)].into(),

@@ -113,9 +113,9 @@ fn date(head: &str) -> Option<i64> {
     Some(parsed.timestamp().as_second())
 }
 
-/// Measures this machine, with `folder` as the place of the data.
-pub async fn machine(folder: &Path) -> Local {
-    let path = folder.to_path_buf();
+/// Measures this machine, with `dir` as the place of the data.
+pub async fn machine(dir: &Path) -> Local {
+    let path = dir.to_path_buf();
     let measured = tokio::task::spawn_blocking(move || {
         let space = rustix::fs::statvfs(&path).ok();
         let space = space
@@ -124,7 +124,7 @@ pub async fn machine(folder: &Path) -> Local {
     });
     let (sync_us, space, files_max) = measured.await.unwrap_or((Err("it was given up".into()), None, BTreeMap::new()));
     Local {
-        folder: folder.display().to_string(),
+        dir: dir.display().to_string(),
         sync_us: Some(sync_us),
         space,
         files_max,
@@ -133,10 +133,10 @@ pub async fn machine(folder: &Path) -> Local {
 }
 
 /// Times synced writes into a file of its own, which is taken away again: median and 99th percentile, in microseconds.
-fn syncs(folder: &Path) -> Result<(u64, u64), String> {
+fn syncs(dir: &Path) -> Result<(u64, u64), String> {
     let clock = SystemClock::new();
     let mut file =
-        tempfile::Builder::new().prefix(".saltern-doctor-").tempfile_in(folder).map_err(|error| error.to_string())?;
+        tempfile::Builder::new().prefix(".saltern-doctor-").tempfile_in(dir).map_err(|error| error.to_string())?;
     let mut took = Vec::with_capacity(SYNCS);
     for _ in 0..SYNCS {
         let begun = clock.monotonic();
@@ -195,12 +195,12 @@ mod tests {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         assert_eq!(open_files(&myself), Some(limit.unwrap_or(u64::MAX)));
 
-        let folder = tempfile::tempdir().expect("a folder");
-        let (p50, p99) = syncs(folder.path()).expect("it can be written");
+        let dir = tempfile::tempdir().expect("a directory");
+        let (p50, p99) = syncs(dir.path()).expect("it can be written");
         assert!(p50 <= p99, "{p50} {p99}");
-        let left: Vec<_> = std::fs::read_dir(folder.path()).expect("a folder").collect();
+        let left: Vec<_> = std::fs::read_dir(dir.path()).expect("a directory").collect();
         assert!(left.is_empty(), "{left:?}");
-        // A folder of this test's own: packages of the system may make /nonexistent, which they call a home.
-        assert!(syncs(&folder.path().join("missing")).is_err());
+        // A directory of this test's own: packages of the system may make /nonexistent, which they call a home.
+        assert!(syncs(&dir.path().join("missing")).is_err());
     }
 }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! What is measured is in [`look`], what it means in [`judge`], which is pure. It changes nothing but a file of its own in the
-//! data folder, which it takes away again.
+//! data directory, which it takes away again.
 
 mod congestion;
 mod dealers;

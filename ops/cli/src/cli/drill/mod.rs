@@ -95,23 +95,23 @@ fn load(wanted: &str) -> Result<Scenario, CliError> {
     scenario::parse(wanted, &text).map_err(usage)
 }
 
-/// Where reports are kept, unless the operator names a folder.
-fn reports_folder(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
+/// Where reports are kept, unless the operator names a directory.
+fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
     let from_home = || {
         let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
         state.or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state")))
     };
     given
         .or_else(|| from_home().map(|state| state.join("saltern/drills")))
-        .ok_or_else(|| CliError::Usage("there is no HOME to keep reports in: name a folder with --reports DIR".into()))
+        .ok_or_else(|| CliError::Usage("there is no HOME to keep reports in: name a directory with --reports DIR".into()))
 }
 
 fn show_reports(wanted: Option<&str>, reports: Option<PathBuf>, screen: &mut Screen) -> Result<u8, CliError> {
-    let folder = reports_folder(reports)?;
-    let mut found = report::all(&folder);
+    let dir = reports_dir(reports)?;
+    let mut found = report::all(&dir);
     let Some(wanted) = wanted else {
         if found.is_empty() {
-            screen.note(&format!("no run is kept in {}", folder.display()))?;
+            screen.note(&format!("no run is kept in {}", dir.display()))?;
         }
         screen.show(&shown::Runs(found))?;
         return Ok(0);
@@ -121,7 +121,7 @@ fn show_reports(wanted: Option<&str>, reports: Option<PathBuf>, screen: &mut Scr
         beginning => found.iter().position(|(_, report)| report.drill.starts_with(beginning)),
     };
     let Some(place) = place else {
-        screen.error(&format!("no run {wanted:?} is kept in {}: see `saltern drill report`", folder.display()))?;
+        screen.error(&format!("no run {wanted:?} is kept in {}: see `saltern drill report`", dir.display()))?;
         return Ok(1);
     };
     let (path, report): (PathBuf, Report) = found.swap_remove(place);
@@ -140,8 +140,8 @@ mod tests {
         assert_eq!(load("leader-crash").expect("shipped").id, "leader-crash");
         let unknown = load("leader-crush").expect_err("there is none").to_string();
         assert!(unknown.contains("leader-crush") && unknown.contains("stampede"), "{unknown}");
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("mine.yaml").display().to_string();
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("mine.yaml").display().to_string();
         assert!(load(&path).expect_err("not there").to_string().contains("mine.yaml"));
         std::fs::write(&path, "id: mine\ntitel: x\n").expect("written");
         let wrong = load(&path).expect_err("wrong");

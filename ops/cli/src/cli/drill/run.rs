@@ -1,7 +1,7 @@
 //! `saltern drill plan` and `saltern drill run`.
 
 use super::voice::{Narrator, say};
-use super::{EXIT_GUARDRAIL, load, reports_folder, shown};
+use super::{EXIT_GUARDRAIL, load, reports_dir, shown};
 use crate::cli::{CliError, Global};
 use crate::ending::{AskedToEnd, asked_to_end};
 use crate::output::Screen;
@@ -95,7 +95,7 @@ pub(super) async fn run(
         return Ok(EXIT_GUARDRAIL);
     }
     confirm(&prepared.status.cluster.to_string(), arguments.confirm.as_deref(), screen)?;
-    let reports = reports_folder(arguments.reports.clone())?;
+    let reports = reports_dir(arguments.reports.clone())?;
     perform(prepared, arguments.sacrifice, &reports, &clock, entropy, screen).await
 }
 
@@ -268,7 +268,7 @@ async fn perform(
     finish(&report, &notes, reports, screen)
 }
 
-/// Has every master keep the report, so that it is read where people look. What a master does not take is in the folder.
+/// Has every master keep the report, so that it is read where people look. What a master does not take is in the directory.
 async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
     let (path, brief) = (format!("/v1/drills/{}", report.name()), report.brief());
     for name in clients.names() {
@@ -281,12 +281,12 @@ async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
 }
 
 fn finish(report: &Report, notes: &[Note], reports: &std::path::Path, screen: &mut Screen) -> Result<u8, CliError> {
-    let folder = report::write(reports, report, notes).map_err(|error| {
+    let dir = report::write(reports, report, notes).map_err(|error| {
         CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", reports.display())))
     })?;
     screen.show(&shown::Shown(report.clone()))?;
     // If stderr is closed, the exit code still gives the verdict.
-    let _ = screen.note(&format!("The report: {}", folder.join("report.html").display()));
+    let _ = screen.note(&format!("The report: {}", dir.join("report.html").display()));
     Ok(report.findings.verdict.exit_code())
 }
 

@@ -29,7 +29,7 @@ pub struct ScheduleArguments {
     /// The program, as that machine has it
     #[arg(long, value_name = "PATH", default_value = "/usr/bin/saltern")]
     pub program: PathBuf,
-    /// Write the units into this folder instead of printing them
+    /// Write the units into this directory instead of printing them
     #[arg(long, value_name = "DIR")]
     pub write: Option<PathBuf>,
 }
@@ -62,9 +62,9 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
             }
             screen.note("Write them with --write /etc/systemd/system.")?;
         }
-        Some(folder) => {
+        Some(dir) => {
             for (file, text) in &units {
-                let path = folder.join(file);
+                let path = dir.join(file);
                 std::fs::write(&path, text).map_err(|error| {
                     CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", path.display())))
                 })?;
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
     use crate::output::{ColorWhen, Format};
 
-    fn arguments(folder: PathBuf) -> ScheduleArguments {
+    fn arguments(dir: PathBuf) -> ScheduleArguments {
         ScheduleArguments {
             scenario: "leader-crash".into(),
             on_calendar: "Tue *-*-* 10:00".into(),
@@ -117,23 +117,23 @@ mod tests {
             sacrifice: Some("web-9".into()),
             user: "root".into(),
             program: "/bin/true".into(),
-            write: Some(folder),
+            write: Some(dir),
         }
     }
 
     #[test]
     fn the_units_are_what_systemd_takes() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let mut screen = Screen::standard(Format::Nested, ColorWhen::Never);
-        assert_eq!(run(&arguments(folder.path().into()), &mut screen).expect("written"), 0);
-        let service = std::fs::read_to_string(folder.path().join("saltern-drill-leader-crash.service")).expect("there");
+        assert_eq!(run(&arguments(dir.path().into()), &mut screen).expect("written"), 0);
+        let service = std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.service")).expect("there");
         for words in [
             "drill run \"leader-crash\" --confirm 4f1c2a90 --sacrifice \"web-9\"",
             "SALTERN_SERVER=https://m1:4511,https://m2:4511",
         ] {
             assert!(service.contains(words), "{service}");
         }
-        let timer = std::fs::read_to_string(folder.path().join("saltern-drill-leader-crash.timer")).expect("there");
+        let timer = std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.timer")).expect("there");
         assert!(timer.contains("OnCalendar=Tue *-*-* 10:00\n"), "{timer}");
     }
 

@@ -230,7 +230,7 @@ impl Page for Runs {
                 minion_gap_p99_ms: report.findings.minion_gaps_ms.map(|spread| spread.p99),
                 lost: report.findings.lost.0,
                 duplicated: report.findings.duplicated.0,
-                folder: path,
+                dir: path,
             })
         };
         self.0.iter().map(line).collect()
@@ -279,5 +279,5 @@ pub(in crate::cli) struct RunLine<'a> {
     minion_gap_p99_ms: Option<u64>,
     lost: u64,
     duplicated: u64,
-    folder: &'a PathBuf,
+    dir: &'a PathBuf,
 }

@@ -26,7 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Verbs over files and pillar trees.
 #[derive(Debug, clap::Subcommand)]
 pub enum FilesCommand {
-    /// Make a folder a new revision on every master, in place of the folder that was pushed before
+    /// Make a directory a new revision on every master, in place of the directory that was pushed before
     #[command(after_help = "Examples:\n  saltern files push ./salt\n  saltern files push ./pillar --pillar --env dev")]
     Push(push::PushArguments),
     /// Show the environments, their sources, and the masters that have them
@@ -35,7 +35,7 @@ pub enum FilesCommand {
     /// List the files of a revision
     #[command(after_help = "Example:\n  saltern files list nginx -o table")]
     List {
-        /// Only this file or folder
+        /// Only this file or directory
         path: Option<String>,
         /// The first digits of a revision [default: the current one]
         #[arg(long, value_name = "REVISION")]
@@ -67,13 +67,13 @@ pub enum FilesCommand {
     /// Show the usable revisions, newest first
     #[command(after_help = "Example:\n  saltern files log --env dev")]
     Log(Which),
-    /// Have the master fetch its remotes and read its watched folders now
+    /// Have the master fetch its remotes and read its watched directories now
     #[command(after_help = "Example:\n  saltern files update")]
     Update,
     /// Remove an environment, or one kind of its sources
-    #[command(after_help = "Example:\n  saltern files remove --env dev --source folder", mut_arg("environment", |env| env.default_value(None).required(true)))]
+    #[command(after_help = "Example:\n  saltern files remove --env dev --source directory", mut_arg("environment", |env| env.default_value(None).required(true)))]
     Remove {
-        /// Only this kind; folders and remotes that a master still follows come back
+        /// Only this kind; directories and remotes that a master still follows come back
         #[arg(long, value_parser = source_kind())]
         source: Option<SourceKind>,
         /// Do not ask
@@ -254,6 +254,6 @@ fn tell(pushed: &Pushed, session: &mut Session) -> Result<(), CliError> {
 }
 
 fn source_kind() -> impl TypedValueParser<Value = SourceKind> {
-    let kinds = [SourceKind::Folder, SourceKind::Push, SourceKind::Roots, SourceKind::Remote];
+    let kinds = [SourceKind::Directory, SourceKind::Push, SourceKind::Roots, SourceKind::Remote];
     PossibleValuesParser::new(kinds.map(SourceKind::as_str)).try_map(|name| serde_json::from_value(name.into()))
 }

@@ -85,7 +85,7 @@ impl Page for Listing {
     fn table(&self) -> Table {
         let mut table = Table::new(&["MODE", "BYTES", "PATH"]);
         for FileView { path, size, mode, .. } in &self.0 {
-            table.row([mode.clone(), size.map_or("folder".into(), |size| size.to_string()), path.clone()]);
+            table.row([mode.clone(), size.map_or("directory".into(), |size| size.to_string()), path.clone()]);
         }
         table
     }

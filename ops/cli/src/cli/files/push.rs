@@ -1,10 +1,10 @@
-//! `saltern files push`: hashes a folder here, and sends a master the objects that it lacks. It needs no git.
+//! `saltern files push`: hashes a directory here, and sends a master the objects that it lacks. It needs no git.
 
 use super::Which;
 use crate::cli::{CliError, Session};
 use saltern_repository::RepositoryError;
 use saltern_repository::boundary::Links;
-use saltern_repository::folder::{Folder, Hashed};
+use saltern_repository::dir::{Directory, Hashed};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::{PushNeeds, PushOffer, Pushed};
 use saltern_wire::files::ObjectId;
@@ -23,14 +23,14 @@ const BUFFER_BYTES: usize = 256 * 1024;
 pub struct PushArguments {
     /// The directory; links that stay inside it are followed, and .git is left out
     #[arg(value_name = "DIR")]
-    folder: PathBuf,
-    /// What changed, for `saltern files log` [default: the folder's path]
+    dir: PathBuf,
+    /// What changed, for `saltern files log` [default: the directory's path]
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
     /// A glob of paths to leave out, such as '*.swp'; repeatable
     #[arg(long, value_name = "GLOB")]
     exclude: Vec<String>,
-    /// A file or directory outside the folder that links may lead to; repeatable
+    /// A file or directory outside the directory that links may lead to; repeatable
     #[arg(long, value_name = "PATH")]
     link_target: Vec<PathBuf>,
     #[command(flatten)]
@@ -38,7 +38,7 @@ pub struct PushArguments {
 }
 
 struct Push {
-    folder: Folder,
+    dir: Directory,
     hashed: Hashed,
     which: Which,
     subject: String,
@@ -46,17 +46,17 @@ struct Push {
 
 /// Pushes, and goes on at the next master if one fails.
 pub(super) async fn run(arguments: PushArguments, session: &mut Session) -> Result<Pushed, CliError> {
-    let PushArguments { folder: path, message, exclude, link_target, which } = arguments;
+    let PushArguments { dir: path, message, exclude, link_target, which } = arguments;
     let subject = message.unwrap_or_else(|| path.canonicalize().as_ref().unwrap_or(&path).display().to_string());
     let links = links(vec![path.clone()], link_target)?;
-    let folder = Folder { path, ignored: exclude, links, private: Vec::new() };
-    let scan = folder.scan().map_err(|error| unreadable(&folder, &error))?;
+    let dir = Directory { path, ignored: exclude, links, private: Vec::new() };
+    let scan = dir.scan().map_err(|error| unreadable(&dir, &error))?;
     if scan.is_empty() {
         let cause = "there is nothing to push; `saltern files remove` takes files away".into();
-        return Err(CliError::Input { path: folder.path, cause });
+        return Err(CliError::Input { path: dir.path, cause });
     }
-    let hashed = folder.hash(&scan, None).map_err(|error| unreadable(&folder, &error))?;
-    let push = Arc::new(Push { folder, hashed, which, subject: saltern_wire::audit::words(&subject) });
+    let hashed = dir.hash(&scan, None).map_err(|error| unreadable(&dir, &error))?;
+    let push = Arc::new(Push { dir, hashed, which, subject: saltern_wire::audit::words(&subject) });
     // Every attempt names the same predecessor, so a late one cannot undo another operator's push.
     let PushNeeds { missing, replaces } = push.offer(session).await?;
     let mut outcome = push.send(missing, replaces, session).await;
@@ -108,14 +108,14 @@ impl Push {
         let (body, writer) = tokio::io::duplex(BUFFER_BYTES);
         let (push, mut writer) = (Arc::clone(self), BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(writer)));
         let reading = tokio::task::spawn_blocking(move || {
-            let written = push.folder.write_objects(&push.hashed, &missing, &mut writer);
+            let written = push.dir.write_objects(&push.hashed, &missing, &mut writer);
             drop(writer);
             written
         });
         let answer = session.client.upload(&format!("/v1/files/push?{parameters}"), body).await;
         session.screen.progress("")?;
         match (answer, reading.await) {
-            (Err(_), Ok(Err(error @ RepositoryError::Refused(_)))) => Err(unreadable(&self.folder, &error)),
+            (Err(_), Ok(Err(error @ RepositoryError::Refused(_)))) => Err(unreadable(&self.dir, &error)),
             (answer, _) => session.fresh(answer?),
         }
     }
@@ -166,6 +166,6 @@ fn may_pass(error: &CliError) -> bool {
     matches!(error, CliError::Client(_)) && matches!(error.refusal(), None | Some(Busy | Internal | NoQuorum | Unknown))
 }
 
-fn unreadable(folder: &Folder, error: &RepositoryError) -> CliError {
-    CliError::Input { path: folder.path.clone(), cause: error.to_string() }
+fn unreadable(dir: &Directory, error: &RepositoryError) -> CliError {
+    CliError::Input { path: dir.path.clone(), cause: error.to_string() }
 }

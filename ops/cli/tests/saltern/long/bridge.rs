@@ -55,7 +55,7 @@ fn pydsl_makes_the_same_files_as_under_salt() {
     let site = Site::new(&format!("salt_bridge: true\nsalt_python: {python}"), include_str!("../../trees/pydsl.txt"));
     let theirs = site.states(&format!("$(dirname {python})/salt-call -c stock state.apply"), 0);
     site.says("mv out by-salt", 0, &[]);
-    // A function that was called all the same would miss its folder.
+    // A function that was called all the same would miss its directory.
     let looked = site.states("salt-call state.apply test=True", 0);
     let ours = site.states("salt-call state.apply", 0);
     site.says("diff -r by-salt out; cat out/{plain,called}", 0, &["extended\nalways 1\nwatching 2"]);
@@ -170,11 +170,11 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
         std::fs::read_to_string(site.path().join("master.yaml"))?,
         python()
     );
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let plan = Plan {
         masters: 1,
         minions: 2,
-        folder: folder.path().into(),
+        dir: dir.path().into(),
         master_extra,
         minion_extra: bridged(),
         ..Plan::default()

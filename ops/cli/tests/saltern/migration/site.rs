@@ -1,4 +1,4 @@
-//! A folder with trees and a minion's configuration, in which lines of the shell run the programs as they are built.
+//! A directory with trees and a minion's configuration, in which lines of the shell run the programs as they are built.
 
 use saltern_lab::fleet::binaries::Binaries;
 use serde_json::Value;
@@ -15,7 +15,7 @@ pub struct Site(tempfile::TempDir);
 impl Site {
     /// `stock/` is the configuration of a stock minion with the same trees.
     pub fn new(settings: &str, files: &str) -> Self {
-        let site = Self(tempfile::tempdir().expect("a folder"));
+        let site = Self(tempfile::tempdir().expect("a directory"));
         site.write(&format!("\n-- minion.yaml\n{ROOTS}\ndata_dir: TMP/data\n{settings}"));
         site.write(&format!("\n-- stock/minion\n{ROOTS}\nroot_dir: TMP/stock\nenable_fqdns_grains: false"));
         site.write(files);
@@ -31,7 +31,7 @@ impl Site {
         self.0.path()
     }
 
-    /// Each line `-- PATH` begins a file, in which `TMP` stands for the folder.
+    /// Each line `-- PATH` begins a file, in which `TMP` stands for the directory.
     pub fn write(&self, files: &str) {
         for file in files.replace("TMP", &self.path().to_string_lossy()).split("\n-- ").skip(1) {
             let (name, text) = file.split_once('\n').unwrap_or((file, ""));
@@ -41,7 +41,7 @@ impl Site {
         }
     }
 
-    /// Expects an exit code, and these parts in what is printed. Gives stdout, with `TMP` for the folder.
+    /// Expects an exit code, and these parts in what is printed. Gives stdout, with `TMP` for the directory.
     #[track_caller]
     pub fn says(&self, line: &str, code: i32, parts: &[&str]) -> String {
         let programs = Binaries::find().expect("built").cli.with_file_name("");

@@ -24,16 +24,16 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A cluster of real processes.
 struct World {
     cluster: Cluster,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl World {
     async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
-        let plan = Plan { masters, minions, regions, folder: folder.path().to_path_buf(), ..Plan::default() };
+        let plan = Plan { masters, minions, regions, dir: dir.path().to_path_buf(), ..Plan::default() };
         let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
-        Ok(Self { cluster, _folder: folder })
+        Ok(Self { cluster, _dir: dir })
     }
 
     /// Runs `saltern` with its API at the first master.
@@ -79,13 +79,13 @@ fn json(output: &Output) -> anyhow::Result<Value> {
 
 /// Every read, in both of its forms for programs. Gives a job's id.
 fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
-    let folder = world.cluster.fleet.masters[0].folder.join("schema");
-    run(world, 0, &["schemas", &folder.display().to_string()])?;
+    let dir = world.cluster.fleet.masters[0].dir.join("schema");
+    run(world, 0, &["schemas", &dir.display().to_string()])?;
     let ran = json(&run(world, 0, &["run", "*", "test.arg", "5", "name=value", "-o", "json"])?)?;
     let jid = ran["jid"].as_str().context("a jid")?.to_owned();
-    let bundle = world.cluster.fleet.masters[0].folder.join("bundle.tar");
+    let bundle = world.cluster.fleet.masters[0].dir.join("bundle.tar");
     let bundle = bundle.display().to_string();
-    let archive = world.cluster.fleet.masters[0].folder.join("archive").display().to_string();
+    let archive = world.cluster.fleet.masters[0].dir.join("archive").display().to_string();
     run(world, 0, &["snapshot", "save", &archive])?;
     let data = world.cluster.fleet.masters[0].data().display().to_string();
     run(world, 0, &["enrolment", "token", "new-*"])?;
@@ -93,7 +93,7 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     std::fs::write(pillar.path().join("top.sls"), "base: {'*': [web]}")?;
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
     run(world, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
-    let reports = a_drill_was_run(world, &folder)?;
+    let reports = a_drill_was_run(world, &dir)?;
     let site =
         crate::migration::site::Site::new("", "\n-- a.sls\na: lvm.vg_present\n-- b.sls\n-- b.test.yaml\nrender: {}");
     let states = site.path().display().to_string();
@@ -150,13 +150,13 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         _ => 0,
     };
     for (name, words) in &reads {
-        let schema = folder.join(format!("{name}.json"));
+        let schema = dir.join(format!("{name}.json"));
         let document = json(&run(world, code(name), &[words.as_slice(), &["-o", "json"]].concat())?)?;
         schema::fit(&schema, &[document])?;
         if *name == "debug-bundle" {
             continue;
         }
-        let line = folder.join(format!("{name}.line.json"));
+        let line = dir.join(format!("{name}.line.json"));
         let line = if line.exists() { line } else { schema };
         let output = run(world, code(name), &[words.as_slice(), &["-o", "ndjson"]].concat())?;
         let lines = String::from_utf8(output.stdout)?;
@@ -165,7 +165,7 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         run(world, code(name), &[words.as_slice(), &["-o", "yaml"]].concat())?;
         run(world, code(name), &[words.as_slice(), &["-o", "table"]].concat())?;
     }
-    for schema in std::fs::read_dir(&folder)?.collect::<Result<Vec<_>, _>>()? {
+    for schema in std::fs::read_dir(&dir)?.collect::<Result<Vec<_>, _>>()? {
         let name = schema.file_name().to_string_lossy().into_owned();
         let is_read = reads.iter().any(|(read, _)| name.split('.').next() == Some(read));
         anyhow::ensure!(is_read, "no answer was held against {name}");
@@ -176,10 +176,10 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
 }
 
 /// A drill with everything in it that a report can tell of, short, and twice: the second one is compared with the first. Gives the
-/// folder of its reports.
+/// directory of its reports.
 fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
-    let folder = &world.cluster.fleet.masters[0].folder;
-    let (scenario, reports) = (folder.join("short.yaml"), folder.join("reports").display().to_string());
+    let dir = &world.cluster.fleet.masters[0].dir;
+    let (scenario, reports) = (dir.join("short.yaml"), dir.join("reports").display().to_string());
     std::fs::write(&scenario, SHORT_DRILL)?;
     let scenario = scenario.display().to_string();
     let servers = world.cluster.fleet.server_list();
@@ -215,7 +215,7 @@ recovery_s: 120
 /// Runs a program of Salt's by its name.
 fn salt(world: &World, words: &[&str]) -> anyhow::Result<Output> {
     let master = &world.cluster.fleet.masters[0];
-    let program = master.folder.join(words[0]);
+    let program = master.dir.join(words[0]);
     if !program.exists() {
         std::os::unix::fs::symlink(&world.cluster.fleet.binaries().cli, &program)?;
     }
@@ -267,7 +267,7 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
 /// Nothing that opens anything is in a bundle: the files of this cluster's own secrets are looked for, in every way to write them.
 fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
     let master = &world.cluster.fleet.masters[0];
-    let bundle = std::fs::read(master.folder.join("bundle.tar"))?;
+    let bundle = std::fs::read(master.dir.join("bundle.tar"))?;
     let text = String::from_utf8_lossy(&bundle);
     for part in
         ["status.json", "settings.json", "metrics.txt", "doctor.json", "readyz.txt", "jobs.json", "minions.json"]

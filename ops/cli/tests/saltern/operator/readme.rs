@@ -55,10 +55,10 @@ fn apart() -> Command {
 /// Runs the stages in one shell. `home` gets what is built, where `cargo build` would have put it.
 fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
     let built = Binaries::find()?;
-    let folder = home.join("debug");
-    std::fs::create_dir(&folder)?;
+    let dir = home.join("debug");
+    std::fs::create_dir(&dir)?;
     for program in [&built.cli, &built.master, &built.minion] {
-        std::os::unix::fs::symlink(program, folder.join(program.file_name().context("a name")?))?;
+        std::os::unix::fs::symlink(program, dir.join(program.file_name().context("a name")?))?;
     }
     let mut script = format!(
         "exec 2>&1\nip link set lo up || exit\nsleep() {{ ((++sleeps < {SLEEPS_MAX})) || exit; command sleep $1; }}\nexport TMPDIR={}\n",
@@ -98,6 +98,6 @@ fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
     ensure!(output.status.success(), "{:?}: {text}", output.status);
     let left: Vec<_> = std::fs::read_dir(home.path())?.flatten().map(|entry| entry.file_name()).collect();
     let is_lab = |name: &std::ffi::OsString| name.to_string_lossy().starts_with("tmp.");
-    ensure!(!left.iter().any(is_lab), "the last stage left its folder behind: {left:?}");
+    ensure!(!left.iter().any(is_lab), "the last stage left its directory behind: {left:?}");
     Ok(())
 }

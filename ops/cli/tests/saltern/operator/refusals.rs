@@ -213,12 +213,12 @@ fn refused(world: &World, (line, headers, body, (status, code, part)): Case<'_>)
 
 /// A master whose ports another one has says which, and ends.
 fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
-    let (fleet, folder) = (&world.cluster.fleet, tempfile::tempdir()?);
-    let data = |api_port: u16| folder.path().join(format!("data-{api_port}"));
+    let (fleet, dir) = (&world.cluster.fleet, tempfile::tempdir()?);
+    let data = |api_port: u16| dir.path().join(format!("data-{api_port}"));
     let run = |api_port: u16| {
         let mut command = std::process::Command::new(&fleet.binaries().master);
         command.arg("run").arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data(api_port));
-        command.arg("--socket").arg(folder.path().join("sock")).arg(format!("--api-port={api_port}")).output()
+        command.arg("--socket").arg(dir.path().join("sock")).arg(format!("--api-port={api_port}")).output()
     };
     let free = std::net::TcpListener::bind((fleet.masters[0].address, 0))?.local_addr()?.port();
     for (api_port, part) in [

@@ -73,23 +73,23 @@ fn lines(text: &str) -> Vec<&str> {
 /// What runs the commands of one cluster's runbooks.
 struct Shell<'a> {
     world: &'a World,
-    /// In the place of the safe and of the folder for backups.
-    folder: PathBuf,
+    /// In the place of the safe and of the directory for backups.
+    dir: PathBuf,
     jid: String,
 }
 
 impl<'a> Shell<'a> {
     fn new(world: &'a World, jid: &str) -> anyhow::Result<Self> {
-        let folder = world.cluster.fleet.masters[0].folder.clone();
+        let dir = world.cluster.fleet.masters[0].dir.clone();
         let [_, root_key, _, passphrase] = world.cluster.fleet.root_key();
-        std::fs::copy(root_key, folder.join("saltern.root"))?;
-        std::fs::copy(passphrase, folder.join("passphrase"))?;
-        Ok(Self { world, folder, jid: jid.to_owned() })
+        std::fs::copy(root_key, dir.join("saltern.root"))?;
+        std::fs::copy(passphrase, dir.join("passphrase"))?;
+        Ok(Self { world, dir, jid: jid.to_owned() })
     }
 
     /// A command of the runbook as one of this cluster.
     fn translated(&self, line: &str) -> String {
-        let folder = self.folder.display().to_string();
+        let dir = self.dir.display().to_string();
         let mut command = line.replace("20261123000630290107", &self.jid);
         for (theirs, ours) in [
             ("m1", "master-1"),
@@ -99,15 +99,15 @@ impl<'a> Shell<'a> {
             ("web-*", "minion-*"),
             // Installing a package needs a machine of its own.
             ("pkg.install", "test.arg"),
-            // Last, so that no name is replaced inside the folder's path.
-            ("/var/backups", folder.as_str()),
-            ("/media/safe", folder.as_str()),
+            // Last, so that no name is replaced inside the directory's path.
+            ("/var/backups", dir.as_str()),
+            ("/media/safe", dir.as_str()),
         ] {
             command = command.replace(theirs, ours);
         }
         // There is no terminal to ask on.
         if command.contains("saltern.root") {
-            command += &format!(" --passphrase-file {folder}/passphrase");
+            command += &format!(" --passphrase-file {dir}/passphrase");
         }
         command
     }
@@ -115,8 +115,8 @@ impl<'a> Shell<'a> {
     /// Runs one. Programs of a host read this host's configuration from `environment`.
     fn run(&self, command: &str, environment: &[(String, String)]) -> anyhow::Result<Output> {
         let fleet = &self.world.cluster.fleet;
-        let programs = fleet.binaries().cli.parent().context("a folder")?.display().to_string();
-        let path = format!("{}:{programs}:{}", self.folder.display(), std::env::var("PATH").unwrap_or_default());
+        let programs = fleet.binaries().cli.parent().context("a directory")?.display().to_string();
+        let path = format!("{}:{programs}:{}", self.dir.display(), std::env::var("PATH").unwrap_or_default());
         let server = format!("unix://{}", fleet.masters[0].socket().display());
         let mut shell = Command::new("sh");
         shell.args(["-c", command]).env("PATH", path).env("SALTERN_SERVER", server).env("NO_COLOR", "1");
@@ -146,8 +146,8 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
     let host = [
         restored("MASTER_ID", "restored".into()),
         restored("MASTER_INTERFACE", "127.0.0.1".into()),
-        restored("MASTER_DATA_DIR", shell.folder.join("restored").display().to_string()),
-        restored("MINION_DATA_DIR", shell.folder.join("minion").display().to_string()),
+        restored("MASTER_DATA_DIR", shell.dir.join("restored").display().to_string()),
+        restored("MINION_DATA_DIR", shell.dir.join("minion").display().to_string()),
     ];
     let mut ran = 0;
     for page in pages()? {
@@ -177,7 +177,7 @@ pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Re
     let (_, procedure) = text.split_once("**Its machine is gone for ever.**").context("the page tells it no more")?;
     // The new machine is the old one with an empty disk; its configuration comes as a host's would, from where it is read.
     let new = &world.cluster.fleet.masters[2];
-    std::fs::rename(new.data(), new.folder.join("lost"))?;
+    std::fs::rename(new.data(), new.dir.join("lost"))?;
     let config = std::fs::read_to_string(new.config())?;
     let settings = config.lines().filter_map(|line| line.split_once(": "));
     let host: Vec<(String, String)> =

@@ -18,9 +18,9 @@ pub fn fit(schema: &Path, documents: &[Value]) -> anyhow::Result<()> {
 
 #[test]
 fn a_schema_says_no() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    Command::new(env!("CARGO_BIN_EXE_saltern")).arg("schemas").arg(folder.path()).output()?;
-    let check = |line: Value| fit(&folder.path().join("run.line.json"), &[line]);
+    let dir = tempfile::tempdir()?;
+    Command::new(env!("CARGO_BIN_EXE_saltern")).arg("schemas").arg(dir.path()).output()?;
+    let check = |line: Value| fit(&dir.path().join("run.line.json"), &[line]);
     check(json!({ "minion": "web-1", "missing": "not connected" }))?;
     assert!(
         check(json!({ "minion": "web-1" })).is_err() && check(json!({ "minion": "no id", "missing": "" })).is_err()

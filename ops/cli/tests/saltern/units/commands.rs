@@ -160,7 +160,7 @@ fn every_command_in_the_documents_is_known() {
 fn every_runbook_is_in_the_index_and_says_what_to_type() {
     let index = std::fs::read_to_string(root().join("ops/docs/runbook/README.md")).expect("an index");
     for document in
-        documents().iter().filter(|document| document.parent().is_some_and(|folder| folder.ends_with("runbook")))
+        documents().iter().filter(|document| document.parent().is_some_and(|dir| dir.ends_with("runbook")))
     {
         let name = document.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(document).expect("a page");

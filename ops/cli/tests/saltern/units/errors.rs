@@ -89,9 +89,9 @@ const TEST: &str = "#[cfg(test)]";
 
 const UNPROVOKED: &str = include_str!("unprovoked.txt");
 
-/// Every file in a folder and below it.
-fn files(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("a folder").flatten() {
+/// Every file in a directory and below it.
+fn files(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
         let path = entry.path();
         if path.is_dir() {
             files(&path, found);
@@ -101,9 +101,9 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
+fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     let mut all = Vec::new();
-    files(folder, &mut all);
+    files(dir, &mut all);
     found.extend(all.into_iter().filter(|path| path.extension().is_some_and(|end| end == "rs")));
 }
 
@@ -233,14 +233,14 @@ impl Said {
 #[test]
 fn every_message_is_provoked_or_listed() {
     let (mut files, mut tests, mut found) = (Vec::new(), String::new(), BTreeMap::new());
-    CODE.iter().for_each(|folder| sources(&root().join(folder), &mut files));
+    CODE.iter().for_each(|dir| sources(&root().join(dir), &mut files));
     for file in &files {
         let (code, test) = halves(file);
         tests += &test;
         found.extend(messages(&code));
     }
     let mut others = Vec::new();
-    TESTS.iter().for_each(|folder| sources(&root().join(folder), &mut others));
+    TESTS.iter().for_each(|dir| sources(&root().join(dir), &mut others));
     // The checks of the repository run none of our programs, so their texts provoke nothing.
     others.retain(|file| !file.to_string_lossy().contains("jepsen/tests/tidy"));
     for file in others.iter().filter(|file| !file.ends_with("units/errors.rs")) {

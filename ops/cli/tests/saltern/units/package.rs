@@ -43,10 +43,10 @@ const LANDS: [(&str, u32); 25] = [
 ];
 
 /// Makes the packages out of the programs beside this test.
-fn made(folder: &Path) -> Vec<PathBuf> {
+fn made(dir: &Path) -> Vec<PathBuf> {
     let built = Binaries::find().expect("cargo build --workspace --bins");
-    let from = built.cli.parent().expect("a folder").display().to_string();
-    let out = folder.display().to_string();
+    let from = built.cli.parent().expect("a directory").display().to_string();
+    let out = dir.display().to_string();
     let output = run("ops/package", &["--built", &from, "--out", &out, "--compress", "gzip"]);
     assert!(output.status.success(), "{}", said(&output));
     String::from_utf8_lossy(&output.stdout).lines().map(PathBuf::from).collect()
@@ -54,11 +54,11 @@ fn made(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn packages_are_clean_and_land_where_they_should() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let packages = made(&folder.path().join("out"));
+    let dir = tempfile::tempdir().expect("a directory");
+    let packages = made(&dir.path().join("out"));
     assert_eq!(packages.len(), 3, "{packages:?}");
     lintian_finds_no_error(&packages);
-    let scratch = folder.path().join("root");
+    let scratch = dir.path().join("root");
     install(&scratch, &packages);
     everything_lands(&scratch);
     programs_run(&scratch);
@@ -130,13 +130,13 @@ fn user_of_masters(scratch: &Path) -> u32 {
 
 /// As the tutorial says: root runs `init`, then the unit starts the master as the user of masters.
 fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
-    let folder = scratch.join("var/lib/saltern/master");
+    let dir = scratch.join("var/lib/saltern/master");
     let config = scratch.join("etc/saltern/master.yaml");
     let number = user_of_masters(scratch);
     let library = library_for_others(scratch);
     let master = |user: u32, words: &[&str]| {
         let mut command = Command::new(scratch.join("usr/bin/saltern-master"));
-        command.args(words).arg("-c").arg(&config).arg("--data-dir").arg(&folder).args(["--id", "m1"]).current_dir("/");
+        command.args(words).arg("-c").arg(&config).arg("--data-dir").arg(&dir).args(["--id", "m1"]).current_dir("/");
         if let Some(library) = &library {
             command.env("LD_LIBRARY_PATH", library);
         }
@@ -147,11 +147,11 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
     let safe = [scratch.join("root.key"), secret].map(|path| path.display().to_string());
     let bootstrapped = master(0, &["init", "--root-key", &safe[0], "--passphrase-file", &safe[1]]);
     assert!(bootstrapped.status.success(), "{}", said(&bootstrapped));
-    for entry in std::fs::read_dir(&folder).expect("a folder").flatten() {
+    for entry in std::fs::read_dir(&dir).expect("a directory").flatten() {
         assert_eq!(entry.metadata().expect("metadata").uid(), number, "the owner of {}", entry.path().display());
     }
-    // Others may pass through the folders above, as they may above an installation's.
-    let home = scratch.parent().expect("a folder");
+    // Others may pass through the directories above, as they may above an installation's.
+    let home = scratch.parent().expect("a directory");
     std::fs::set_permissions(home, std::fs::Permissions::from_mode(0o755)).expect("its own");
     let checked = master(number, &["check"]);
     let text = said(&checked);
@@ -207,7 +207,7 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
     let program = built.display().to_string();
     let needs = said(&run("readelf", &["--dynamic", &program]));
     assert!(needs.contains("libc.so") && !needs.contains("rocksdb") && !needs.contains("RUNPATH"), "{needs}");
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let data = home.path().join("m1").display().to_string();
     let (secret, root_key) = (home.path().join("passphrase"), home.path().join("root.key").display().to_string());
     std::fs::write(&secret, "correct horse battery").expect("written");

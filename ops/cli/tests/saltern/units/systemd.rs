@@ -54,11 +54,11 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
 /// systemd reads every line. Its own units are those of this machine; ours name programs that are not installed here.
 #[test]
 fn systemd_takes_every_line() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let mut paths = Vec::new();
     for name in ["saltern-master.service", "saltern-minion.service"] {
         let text = unit(name).replace("ExecStart=/usr/bin/saltern-", "ExecStart=/bin/true saltern-");
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         std::fs::write(&path, text).expect("written");
         paths.push(path.display().to_string());
     }

@@ -11,7 +11,7 @@
 //! on this one machine, so the figures are a lower bound of what masters do that have a machine each.
 //!
 //! **Invariants.** A figure is what was measured in this run, or it is not printed. Times of minions are those of the minions'
-//! own events, held against the same wall clock. Whatever was started ends with the run, and its folder goes.
+//! own events, held against the same wall clock. Whatever was started ends with the run, and its directory goes.
 
 mod aim;
 mod gaps;
@@ -90,7 +90,7 @@ pub struct Arguments {
     /// Rounds of each fault [default: 3, with --quick 1]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=50))]
     pub rounds: Option<u32>,
-    /// The same small work on stock Salt, installed from PyPI into a folder of its own
+    /// The same small work on stock Salt, installed from PyPI into a directory of its own
     #[arg(long)]
     pub peers: bool,
     /// Where the directories of masters and minions are made: the disk that is measured
@@ -134,16 +134,16 @@ impl Arguments {
 
 /// Measures what was asked for, writing each figure as it is known.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
+    let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
     if ALL.iter().any(|part| *part != Part::Small && arguments.wants(*part)) {
-        let mut testbed = Testbed::lay(arguments, &folder.path().join("fleet")).await?;
+        let mut testbed = Testbed::lay(arguments, &dir.path().join("fleet")).await?;
         large(arguments, &mut testbed).await?;
         testbed.swarm.quit().await?;
     }
     if arguments.wants(Part::Small) {
-        let ours = small::measure(arguments, &folder.path().join("small")).await?;
+        let ours = small::measure(arguments, &dir.path().join("small")).await?;
         if arguments.peers {
-            salt::compare(arguments, &folder.path().join("salt"), &ours)?;
+            salt::compare(arguments, &dir.path().join("salt"), &ours)?;
         }
     }
     Ok(())

@@ -9,10 +9,10 @@ use std::path::Path;
 use std::process::Stdio;
 
 /// Writes Salt's figures, each with how many times as good ours is.
-pub fn compare(arguments: &Arguments, folder: &Path, ours: &Reached) -> anyhow::Result<()> {
+pub fn compare(arguments: &Arguments, dir: &Path, ours: &Reached) -> anyhow::Result<()> {
     eprintln!("… stock Salt: one master, {MINIONS} minions");
     let mut script = peer::script("salt");
-    script.arg(folder).arg(MINIONS.to_string()).args(TARGETS.map(|count| count.to_string()));
+    script.arg(dir).arg(MINIONS.to_string()).args(TARGETS.map(|count| count.to_string()));
     let output = script.stderr(Stdio::inherit()).output().context("ops/lab/bench/peers/salt")?;
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         let [name, value, minions] = line.split(' ').collect::<Vec<_>>()[..] else { bail!("{line:?} is no figure") };

@@ -39,10 +39,10 @@ pub fn first(count: usize) -> String {
 }
 
 /// Measures, writes and gives the figures.
-pub async fn measure(arguments: &Arguments, folder: &Path) -> anyhow::Result<Reached> {
-    std::fs::create_dir_all(folder)?;
+pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reached> {
+    std::fs::create_dir_all(dir)?;
     let clock = SystemClock::new();
-    let plan = Plan { masters: 3, minions: MINIONS, folder: folder.to_path_buf(), ..Plan::default() };
+    let plan = Plan { masters: 3, minions: MINIONS, dir: dir.to_path_buf(), ..Plan::default() };
     let mut cluster = Cluster::bring_up(plan, &mut |what| eprintln!("… {what}")).await?;
     let mut reached = Reached::new();
     let mut put = |name: String, value: f64, unit| {

@@ -63,12 +63,12 @@ pub struct Moved {
 }
 
 impl Testbed {
-    /// Brings masters and swarm up in `folder`, accepts every key, and waits until all work.
-    pub async fn lay(arguments: &Arguments, folder: &Path) -> anyhow::Result<Self> {
+    /// Brings masters and swarm up in `dir`, accepts every key, and waits until all work.
+    pub async fn lay(arguments: &Arguments, dir: &Path) -> anyhow::Result<Self> {
         let minions = arguments.minions();
         let plan = Plan {
             masters: MASTERS,
-            folder: folder.to_path_buf(),
+            dir: dir.to_path_buf(),
             // All come from one address, and all may come to one master.
             master_extra: format!("connections_per_address_max: {}\n{}", minions * 4, arguments.extra),
             ..Plan::default()
@@ -82,7 +82,7 @@ impl Testbed {
             program: fleet.binaries().swarm.clone(),
             count: minions,
             workers: arguments.workers,
-            folder: folder.join("swarm"),
+            dir: dir.join("swarm"),
             masters: fleet.masters.iter().map(|master| format!("{}:{port}", master.address)).collect(),
             ca_fingerprint: cluster.ca_fingerprint.clone(),
             // Without a region, minions choose by round trips, which a busy machine distorts.

@@ -62,7 +62,7 @@ impl Testbed {
         let plan = Plan {
             masters,
             minions: 1,
-            folder: directory.path().into(),
+            dir: directory.path().into(),
             // With this timing a busy machine causes no elections.
             master_extra: format!("heartbeat_ms: 200\nelection_ms_min: 2000\nelection_ms_max: 3000\n{master_extra}"),
             minion_extra: format!("standby_delay_ms_max: 1000\n{minion_extra}"),

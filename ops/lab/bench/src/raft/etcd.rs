@@ -39,9 +39,9 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts the members in `folder` and waits for a leader; `None` if etcd is not installed.
-    pub async fn start(folder: &Path) -> anyhow::Result<Option<Self>> {
-        let Some(peer) = Peer::start(NAME, folder)? else { return Ok(None) };
+    /// Starts the members in `dir` and waits for a leader; `None` if etcd is not installed.
+    pub async fn start(dir: &Path) -> anyhow::Result<Option<Self>> {
+        let Some(peer) = Peer::start(NAME, dir)? else { return Ok(None) };
         let mut etcd = Self { peer, leader: 0 };
         etcd.leader = tokio::time::timeout(LEADER_PATIENCE, etcd.find_leader()).await.context("etcd has no leader")?;
         Ok(Some(etcd))

@@ -5,7 +5,7 @@ use crate::threads::Threads;
 use anyhow::Context;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{Environment, FOLDER_PLACEHOLDER, Plan};
+use saltern_lab::fleet::{Environment, DIR_PLACEHOLDER, Plan};
 use saltern_lab::relay::Distances;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -38,22 +38,22 @@ pub struct Group {
     pub cluster: Cluster,
     members: Vec<Member>,
     /// Gone with the group, with everything in it.
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Group {
-    /// Brings the group up in a folder of its own below `above`. `extra` are lines of every member's configuration.
+    /// Brings the group up in a directory of its own below `above`. `extra` are lines of every member's configuration.
     pub async fn start(above: &Path, extra: &str) -> anyhow::Result<Self> {
         Self::start_apart(above, extra, None).await
     }
 
     /// The same, with every member in a region of its own, and these distances between the regions.
     pub async fn start_apart(above: &Path, extra: &str, distances: Option<Distances>) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(above)?;
-        let socket = format!("{FOLDER_PLACEHOLDER}/{SOCKET}");
+        let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(above)?;
+        let socket = format!("{DIR_PLACEHOLDER}/{SOCKET}");
         let plan = Plan {
             masters: MEMBERS,
-            folder: folder.path().to_path_buf(),
+            dir: dir.path().to_path_buf(),
             master_extra: format!("auto_accept: true\nlog_level: error\n{extra}"),
             environment: Environment::from([("SALTERN_BENCH_SOCKET".to_owned(), socket)]),
             programs: Some(programs()?),
@@ -62,9 +62,9 @@ impl Group {
             ..Plan::default()
         };
         let cluster = Cluster::bring_up_masters(plan, &mut |what| eprintln!("… {what}")).await?;
-        let folders = cluster.fleet.masters.iter().map(|master| master.folder.clone()).enumerate();
-        let members = folders.map(|(number, folder)| Member::new(number, &folder)).collect();
-        let group = Self { cluster, members, _folder: folder };
+        let dirs = cluster.fleet.masters.iter().map(|master| master.dir.clone()).enumerate();
+        let members = dirs.map(|(number, dir)| Member::new(number, &dir)).collect();
+        let group = Self { cluster, members, _dir: dir };
         eprintln!("… accepting {MINIONS} keys");
         group.leader().await?.ask(json!({ "do": "prepare", "minions": MINIONS }), ASK_WITHIN * 4).await?;
         Ok(group)
@@ -159,7 +159,7 @@ fn written_by(process: u32) -> Option<f64> {
 
 fn programs() -> anyhow::Result<Binaries> {
     let exe = std::env::current_exe()?;
-    let beside = exe.parent().context("a program has a folder")?;
+    let beside = exe.parent().context("a program has a directory")?;
     let member: PathBuf = beside.join(PROGRAM);
     anyhow::ensure!(member.is_file(), "{} is missing: `ops/bench raft` builds it", member.display());
     Ok(Binaries { cli: exe, master: member.clone(), minion: member.clone(), swarm: member })

@@ -12,16 +12,16 @@ const PAGE_BYTES: usize = 4096;
 /// Pages of a file: it is written over from the beginning then, so that it never grows while it is measured.
 const PAGES: u64 = 256;
 
-/// Syncs per second that each of `loops` concurrent loops reaches in `folder`, on the average.
+/// Syncs per second that each of `loops` concurrent loops reaches in `dir`, on the average.
 pub async fn fdatasync_per_s(
-    folder: &Path,
+    dir: &Path,
     loops: usize,
     within: Duration,
     clock: &(impl Clock + Clone + 'static),
 ) -> anyhow::Result<f64> {
     let mut running = tokio::task::JoinSet::new();
     for number in 0..loops {
-        let (path, clock) = (folder.join(format!("limit-{number}")), clock.clone());
+        let (path, clock) = (dir.join(format!("limit-{number}")), clock.clone());
         running.spawn_blocking(move || one_loop(&path, within, &clock));
     }
     let mut sum = 0.0;

@@ -1,4 +1,4 @@
-//! Questions to a member of the benchmark, over the unix socket in its folder.
+//! Questions to a member of the benchmark, over the unix socket in its directory.
 
 use anyhow::Context;
 use serde_json::Value;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
-/// The socket's name in a member's folder.
+/// The socket's name in a member's directory.
 pub const SOCKET: &str = "bench.sock";
 
 /// How long a member that was just started may take to open its socket.
@@ -36,9 +36,9 @@ impl Said {
 }
 
 impl Member {
-    /// The member in `folder`.
-    pub fn new(number: usize, folder: &std::path::Path) -> Self {
-        Self { number, socket: folder.join(SOCKET) }
+    /// The member in `dir`.
+    pub fn new(number: usize, dir: &std::path::Path) -> Self {
+        Self { number, socket: dir.join(SOCKET) }
     }
 
     /// Asks one question, and waits for its answer as long as it takes, at most `within`.

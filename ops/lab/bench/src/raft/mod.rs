@@ -12,7 +12,7 @@
 //! so that the figures do not measure a client. Figures go to stdout, one JSON object a line; what is going on goes to stderr.
 //!
 //! **Invariants.** A figure is what was measured in this run. A peer's figure has its name in `peer`, and in `ratio` how many
-//! times as much ours is. Whatever was started ends with the run, and its folder goes.
+//! times as much ours is. Whatever was started ends with the run, and its directory goes.
 
 pub mod etcd;
 pub mod gaps;
@@ -157,26 +157,26 @@ struct Run<'a> {
 
 /// Measures what was asked for, writing each figure as it is known.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
+    let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
     let mut run = Run { arguments, clock: SystemClock::new(), etcd: None, nats: None };
     if arguments.peers && arguments.wants(Part::Writes) {
-        run.etcd = Etcd::start(folder.path()).await?;
-        run.nats = Nats::start(folder.path()).await?;
+        run.etcd = Etcd::start(dir.path()).await?;
+        run.nats = Nats::start(dir.path()).await?;
     }
     let near = [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer];
     if near.iter().any(|part| arguments.wants(*part)) {
-        let mut group = Group::start(folder.path(), &arguments.extra).await?;
+        let mut group = Group::start(dir.path(), &arguments.extra).await?;
         run.near(&mut group).await?;
     }
     (run.etcd, run.nats) = (None, None);
     if arguments.wants(Part::Geo) {
         let extra = format!("profile: geo\n{}", arguments.extra);
         let apart = Some(Distances::equal(ROUND_TRIP));
-        let mut group = Group::start_apart(folder.path(), &extra, apart).await?;
+        let mut group = Group::start_apart(dir.path(), &extra, apart).await?;
         run.geo(&mut group).await?;
     }
     if arguments.wants(Part::Snapshot) {
-        let mut group = Group::start(folder.path(), &arguments.extra).await?;
+        let mut group = Group::start(dir.path(), &arguments.extra).await?;
         run.snapshot(&mut group).await?;
     }
     Ok(())
@@ -222,8 +222,8 @@ impl Run<'_> {
 
     async fn writes(&self, group: &Group) -> anyhow::Result<()> {
         eprintln!("… what the disk allows");
-        let folder = self.arguments.dir();
-        let limit = limit::fdatasync_per_s(&folder, MEMBERS, self.arguments.within(), &self.clock).await?;
+        let dir = self.arguments.dir();
+        let limit = limit::fdatasync_per_s(&dir, MEMBERS, self.arguments.within(), &self.clock).await?;
         self.put("fdatasync_per_s", limit, "syncs/s");
         for writers in self.arguments.writers() {
             eprintln!("… single writes by {writers}");

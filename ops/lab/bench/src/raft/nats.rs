@@ -40,9 +40,9 @@ pub struct Nats {
 }
 
 impl Nats {
-    /// Starts the members in `folder` and makes the stream; `None` if NATS is not installed.
-    pub async fn start(folder: &Path) -> anyhow::Result<Option<Self>> {
-        let Some(peer) = Peer::start("nats", folder)? else { return Ok(None) };
+    /// Starts the members in `dir` and makes the stream; `None` if NATS is not installed.
+    pub async fn start(dir: &Path) -> anyhow::Result<Option<Self>> {
+        let Some(peer) = Peer::start("nats", dir)? else { return Ok(None) };
         let made = tokio::time::timeout(START_PATIENCE, make_stream(&peer.ports)).await;
         Ok(Some(Self { peer, port: made.context("no stream can be made: the members do not find each other")? }))
     }

@@ -94,7 +94,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "user.chhome",
-        summary: "Changes the home folder of a user; persist moves its content.",
+        summary: "Changes the home directory of a user; persist moves its content.",
         parameters: parameters!("name, home, persist=False"),
         runner: Runner::Module,
         flags: &[],
@@ -143,7 +143,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "user.delete",
-        summary: "Removes a user; with remove, the home folder too.",
+        summary: "Removes a user; with remove, the home directory too.",
         parameters: parameters!("name, remove=False, force=False"),
         runner: Runner::Module,
         flags: &[],

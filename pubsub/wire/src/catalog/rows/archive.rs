@@ -55,7 +55,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "archive.unzip",
-        summary: "Unpacks a zip file into a folder and returns the names in it.",
+        summary: "Unpacks a zip file into a directory and returns the names in it.",
         parameters: parameters!(
             "zip_file, dest, excludes: any=None, options=None, runas=None, trim_output=False, \
              password=None"
@@ -65,7 +65,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "archive.zip",
-        summary: "Packs files and folders into a zip file and returns what zip said.",
+        summary: "Packs files and directories into a zip file and returns what zip said.",
         parameters: parameters!("zip_file, sources: any, cwd=None, runas=None"),
         runner: Runner::Module,
         flags: &[],

@@ -40,7 +40,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "cmd.run",
-        summary: "Runs a command in a shell, in the home folder and the environment of a login \
+        summary: "Runs a command in a shell, in the home directory and the environment of a login \
                   with the locale C, and returns what it wrote, errors included. timeout= is in \
                   seconds; env= is a mapping; with python_shell=False no shell reads cmd.",
         parameters: COMMAND,

@@ -6,7 +6,7 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cp.cache_dir",
-        summary: "Copies a salt:// folder into the minion's cache; gives the files.",
+        summary: "Copies a salt:// directory into the minion's cache; gives the files.",
         parameters: parameters!(
             "path, saltenv=None, include_empty=False, include_pat=None, exclude_pat=None"
         ),
@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "cp.get_dir",
-        summary: "Copies a salt:// folder into the folder dest; gives the files.",
+        summary: "Copies a salt:// directory into the directory dest; gives the files.",
         parameters: parameters!("path, dest, saltenv=None, template=None, gzip: any=None"),
         runner: Runner::Module,
         flags: &[Flag::RunsCodeIn("template"), Flag::NeedsRevisions],

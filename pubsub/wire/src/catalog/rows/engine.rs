@@ -31,7 +31,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "cp.list_master_dirs",
-        summary: "The folders of the state tree.",
+        summary: "The directories of the state tree.",
         parameters: parameters!("saltenv=None, prefix=''"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],

@@ -46,7 +46,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.copy",
-        summary: "Copies a file, or with recurse=True a folder, with owners and modes.",
+        summary: "Copies a file, or with recurse=True a directory, with owners and modes.",
         parameters: parameters!("src, dst, recurse=False, remove_existing=False"),
         runner: Runner::Module,
         flags: &[],
@@ -67,21 +67,21 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.makedirs",
-        summary: "Makes the folders of a path up to its last slash.",
+        summary: "Makes the directories of a path up to its last slash.",
         parameters: parameters!("path, user=None, group=None, mode=None"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "file.mkdir",
-        summary: "Makes a folder and those above it.",
+        summary: "Makes a directory and those above it.",
         parameters: parameters!("dir_path, user=None, group=None, mode=None"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "file.move",
-        summary: "Moves a file or folder, also to another file system.",
+        summary: "Moves a file or directory, also to another file system.",
         parameters: parameters!("src, dst, disallow_copy_and_unlink=False"),
         runner: Runner::Module,
         flags: &[],
@@ -95,14 +95,14 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.remove",
-        summary: "Removes a file or a whole folder, and returns whether it was there.",
+        summary: "Removes a file or a whole directory, and returns whether it was there.",
         parameters: parameters!("path"),
         runner: Runner::Module,
         flags: &[],
     },
     Entry {
         name: "file.rename",
-        summary: "Renames a file or folder.",
+        summary: "Renames a file or directory.",
         parameters: parameters!("src, dst"),
         runner: Runner::Module,
         flags: &[],
@@ -121,7 +121,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.rmdir",
-        summary: "Removes an empty folder.",
+        summary: "Removes an empty directory.",
         parameters: parameters!("path"),
         runner: Runner::Module,
         flags: &[],
@@ -198,7 +198,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.directory_exists",
-        summary: "Returns whether a path leads to a folder.",
+        summary: "Returns whether a path leads to a directory.",
         parameters: parameters!("path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
@@ -212,7 +212,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.diskusage",
-        summary: "Returns the bytes of a file, or of all files in a folder.",
+        summary: "Returns the bytes of a file, or of all files in a directory.",
         parameters: parameters!("path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
@@ -226,7 +226,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.find",
-        summary: "Returns the paths below a folder that pass all tests. It removes and runs \
+        summary: "Returns the paths below a directory that pass all tests. It removes and runs \
                   nothing.",
         parameters: parameters!(
             "path, name=None, iname=None, regex=None, iregex=None, type=None, owner=None, \
@@ -343,7 +343,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.readdir",
-        summary: "Returns the names in a folder.",
+        summary: "Returns the names in a directory.",
         parameters: parameters!("path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],

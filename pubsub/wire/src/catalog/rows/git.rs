@@ -101,7 +101,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "git.is_worktree",
-        summary: "Returns whether a folder is a linked worktree.",
+        summary: "Returns whether a directory is a linked worktree.",
         parameters: parameters!("cwd, user=None"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],

@@ -310,7 +310,7 @@ fn pip_fills_the_environment_of_a_user() {
     });
 }
 
-/// Our own trees; the public ones too, which takes much longer, if `SALTERN_FORMULAS` names their folder.
+/// Our own trees; the public ones too, which takes much longer, if `SALTERN_FORMULAS` names their directory.
 #[test]
 fn stock_salt_and_saltern_leave_equal_machines() {
     let minion = std::env::current_exe().expect("this program").with_file_name("../saltern-minion");

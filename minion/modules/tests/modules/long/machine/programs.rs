@@ -54,8 +54,8 @@ fn mounts(machine: &Sandbox) {
     }
     watched(machine, "mount.mounted", &fast);
     machine.fails("mount.mounted", with(&fast, json!({"device": "LABEL=nonesuch"})), "keeps what it has");
-    for folder in ["/usr", "/etc"] {
-        machine.converges("mount.mounted", with(&fast, json!({"device": folder, "fstype": "none", "opts": "bind,ro"})));
+    for dir in ["/usr", "/etc"] {
+        machine.converges("mount.mounted", with(&fast, json!({"device": dir, "fstype": "none", "opts": "bind,ro"})));
     }
     let (gone, open) =
         (json!({"name": "/mnt/a b", "persist": true}), std::fs::File::open("/mnt/a b/passwd").expect("bound"));

@@ -1,9 +1,9 @@
-//! The data folder of a master, opened as a whole: log, state and snapshots, and whether they fit each other.
+//! The data directory of a master, opened as a whole: log, state and snapshots, and whether they fit each other.
 //!
 //! ```text
-//!   <data folder>/log/         the replicated log            <data folder>/mark    how far it had come
-//!   <data folder>/state/       what applying it has made
-//!   <data folder>/snapshots/   what replaces purged entries
+//!   <data directory>/log/         the replicated log            <data directory>/mark    how far it had come
+//!   <data directory>/state/       what applying it has made
+//!   <data directory>/snapshots/   what replaces purged entries
 //! ```
 //!
 //! **Invariants.** Every entry that is not in the log is in the state or in the newest snapshot: one of the two reaches at
@@ -22,14 +22,14 @@ use crate::tables::Tables;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The log's folder in the data folder.
+/// The log's directory in the data directory.
 pub const LOG: &str = "log";
-/// The state's folder in the data folder.
+/// The state's directory in the data directory.
 pub const STATE: &str = "state";
-/// The snapshots' folder in the data folder.
+/// The snapshots' directory in the data directory.
 pub const SNAPSHOTS: &str = "snapshots";
 
-/// A data folder that is open.
+/// A data directory that is open.
 pub struct Stores<E: LogEntry> {
     /// The replicated log.
     pub log: Log<E>,

@@ -1,4 +1,4 @@
-//! States about folders, links and whole paths.
+//! States about directories, links and whole paths.
 
 use super::sandbox::{Sandbox, with};
 use serde_json::json;
@@ -18,7 +18,7 @@ fn clean_keeps_what_required_states_manage_and_what_is_excluded() {
 }
 
 #[test]
-fn folders_of_the_tree_are_merged_and_replace_what_is_of_another_kind() {
+fn directories_of_the_tree_are_merged_and_replace_what_is_of_another_kind() {
     let host = Sandbox::new(
         "mkdir -p srv/a/s srv/b d/f/x; echo a | tee srv/a/f srv/a/s/f; echo b | tee srv/b/f srv/b/g srv/b/s d/s",
     );
@@ -48,7 +48,7 @@ fn what_would_destroy_something_unasked_is_refused() {
     let (host, link) = (Sandbox::new("mkdir d srv/d; touch f d/f; ln -s f l"), json!({"name": "/f", "target": "x"}));
     for (state, arguments, says) in [
         ("file.absent", json!({"name": "/d/.."}), "Refusing to make"),
-        ("file.directory", json!({"name": "/", "clean": true}), "Refusing to clean the root folder"),
+        ("file.directory", json!({"name": "/", "clean": true}), "Refusing to clean the root directory"),
         ("file.directory", json!({"name": "/f"}), "Specified location /f exists and is a file"),
         ("file.directory", json!({"name": "/d", "recurse": ["all"]}), "recurse does not know"),
         ("file.directory", json!({"name": "/d", "max_depth": -1}), "has to be a whole number in its range"),
@@ -56,8 +56,8 @@ fn what_would_destroy_something_unasked_is_refused() {
         ("file.symlink", with(&link, json!({"backupname": "d"})), "File exists where the backup target"),
         ("file.symlink", with(&link, json!({"backupname": "d/x"})), "backupname must be an absolute path"),
         ("file.rename", json!({"name": "/d", "source": "/d/f", "force": true}), "lie within each other"),
-        ("file.recurse", json!({"name": "/d", "source": "salt://no", "clean": true}), "the tree has no folder"),
-        ("file.recurse", json!({"name": "/d", "source": "/srv"}), "a folder can only come from salt://"),
+        ("file.recurse", json!({"name": "/d", "source": "salt://no", "clean": true}), "the tree has no directory"),
+        ("file.recurse", json!({"name": "/d", "source": "/srv"}), "a directory can only come from salt://"),
         ("file.recurse", json!({"name": "/f", "source": "salt://d"}), "exists and is not a directory"),
         ("file.recurse", json!({"name": "/d", "source": "salt://d", "mode": 644}), "is not allowed here"),
         ("file.rename", json!({"name": "/f", "source": "/l", "force": true}), "lie within each other"),

@@ -1,11 +1,11 @@
-//! Reads a folder of the host into git objects, without git.
+//! Reads a directory of the host into git objects, without git.
 //!
 //! ```text
-//!   Folder::scan ─▶ Scan ── hash ─▶ Hashed ── write_objects ─▶ a stream for Repository::write
+//!   Directory::scan ─▶ Scan ── hash ─▶ Hashed ── write_objects ─▶ a stream for Repository::write
 //!                   metadata        ids                        what the repository lacks
 //! ```
 //!
-//! As Salt's `roots` does, it takes ignored files, nested clones and empty folders. It follows links as far as
+//! As Salt's `roots` does, it takes ignored files, nested clones and empty directories. It follows links as far as
 //! [`crate::boundary`] allows. It leaves out `.git`, and with a note dangling links, sockets, pipes and devices.
 
 use crate::boundary::{Boundary, Links, open_in, open_real};
@@ -24,9 +24,9 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A folder to read.
+/// A directory to read.
 #[derive(Debug, Clone, Default)]
-pub struct Folder {
+pub struct Directory {
     /// Where it is.
     pub path: PathBuf,
     /// Globs of paths inside it that are left out.
@@ -37,7 +37,7 @@ pub struct Folder {
     pub private: Vec<PathBuf>,
 }
 
-/// The metadata of all that is in a folder. Two are equal if nothing changed between them.
+/// The metadata of all that is in a directory. Two are equal if nothing changed between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan {
     top: Arc<Nodes>,
@@ -45,7 +45,7 @@ pub struct Scan {
     pub notes: Vec<String>,
 }
 
-/// The objects of a folder. The content of files stays on disk.
+/// The objects of a directory. The content of files stays on disk.
 pub struct Hashed {
     /// Its tree and its list of modes.
     pub root: Root,
@@ -58,7 +58,7 @@ type Nodes = Vec<(String, Node)>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Node {
     File(Stamp),
-    Folder(Nodes),
+    Directory(Nodes),
 }
 
 /// What changes when a file does.
@@ -91,7 +91,7 @@ impl Stamp {
 }
 
 impl Scan {
-    /// Whether it found neither a file nor a folder.
+    /// Whether it found neither a file nor a directory.
     pub fn is_empty(&self) -> bool {
         self.top.is_empty()
     }
@@ -110,7 +110,7 @@ impl Hashed {
     }
 }
 
-impl Folder {
+impl Directory {
     /// Reads names and metadata, and holds them to the limits.
     pub fn scan(&self) -> Result<Scan, RepositoryError> {
         let boundary = self.boundary()?;
@@ -118,7 +118,7 @@ impl Folder {
         let budget = Budget::for_host()?;
 
         let mut walk = Walk { root: &self.path, boundary, budget, open: Vec::new(), notes: Vec::new() };
-        let top = walk.folder("", &directory.into())?;
+        let top = walk.dir("", &directory.into())?;
         walk.notes.sort();
         Ok(Scan { top: Arc::new(top), notes: walk.notes })
     }
@@ -126,7 +126,7 @@ impl Folder {
     /// Computes the ids of what `scan` found. Files that are as they were `before` are not read.
     pub fn hash(&self, scan: &Scan, before: Option<&Hashed>) -> Result<Hashed, RepositoryError> {
         let mut objects = Objects::default();
-        let files = self.hash_folder(&self.boundary()?, "", &scan.top, before, &mut objects)?.id;
+        let files = self.hash_dir(&self.boundary()?, "", &scan.top, before, &mut objects)?.id;
         let modes = if objects.modes.0.is_empty() { None } else { Some(objects.draft.add(objects.modes.to_object())?) };
         Ok(Hashed { root: Root { files, modes }, objects })
     }
@@ -170,24 +170,24 @@ impl Folder {
         Boundary::new(&self.path, &self.links, &self.ignored).map_err(|error| unreadable(&self.path, "", &error))
     }
 
-    fn hash_folder(
+    fn hash_dir(
         &self,
         boundary: &Boundary<'_>,
-        folder: &str,
+        dir: &str,
         nodes: &Nodes,
         before: Option<&Hashed>,
         objects: &mut Objects,
     ) -> Result<Entry, RepositoryError> {
         let mut tree = Tree::default();
         for (name, node) in nodes {
-            let path = join(folder, name);
+            let path = join(dir, name);
             let entry = match node {
-                Node::Folder(nodes) => self.hash_folder(boundary, &path, nodes, before, objects)?,
+                Node::Directory(nodes) => self.hash_dir(boundary, &path, nodes, before, objects)?,
                 Node::File(stamp) => self.hash_file(boundary, path, *stamp, before, objects)?,
             };
             tree.entries.insert(name.clone(), entry);
         }
-        objects.draft.folder(&tree)
+        objects.draft.dir(&tree)
     }
 
     fn hash_file(
@@ -244,13 +244,13 @@ struct Walk<'a> {
     root: &'a Path,
     boundary: Boundary<'a>,
     budget: Budget,
-    /// The inodes of the folders that are being walked.
+    /// The inodes of the directories that are being walked.
     open: Vec<(u64, u64)>,
     notes: Vec<String>,
 }
 
 impl Walk<'_> {
-    fn folder(&mut self, path: &str, directory: &OwnedFd) -> Result<Nodes, RepositoryError> {
+    fn dir(&mut self, path: &str, directory: &OwnedFd) -> Result<Nodes, RepositoryError> {
         let root = self.root;
         let failed = |error: rustix::io::Errno| unreadable(root, path, &error.into());
         let inode = Stamp::of(&rustix::fs::fstat(directory).map_err(failed)?).inode;
@@ -280,14 +280,14 @@ impl Walk<'_> {
 
     fn node(&mut self, path: &str, directory: &OwnedFd, name: &str) -> Result<Option<Node>, RepositoryError> {
         let found = self.find(path, directory, name);
-        self.budget.count(path, matches!(found, Ok(Found::Folder(_))))?;
+        self.budget.count(path, matches!(found, Ok(Found::Directory(_))))?;
         match found {
-            Ok(Found::Folder(inner)) => return Ok(Some(Node::Folder(self.folder(path, &inner)?))),
+            Ok(Found::Directory(inner)) => return Ok(Some(Node::Directory(self.dir(path, &inner)?))),
             Ok(Found::File(stamp)) => {
                 self.budget.add_bytes(path, stamp.size)?;
                 return Ok(Some(Node::File(stamp)));
             }
-            Ok(Found::Other) => self.notes.push(format!("{path} is left out: it is neither a file nor a folder")),
+            Ok(Found::Other) => self.notes.push(format!("{path} is left out: it is neither a file nor a directory")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.notes.push(dangling(path)),
             Err(error) => return Err(unreadable(self.root, path, &error)),
         }
@@ -306,8 +306,8 @@ impl Walk<'_> {
 
         Ok(match (FileType::from_raw_mode(found.st_mode), target) {
             (FileType::RegularFile, _) => Found::File(Stamp::of(&found)),
-            (FileType::Directory, Some(real)) => Found::Folder(open_real(&real)?.into()),
-            (FileType::Directory, None) => Found::Folder(open_in(directory, Path::new(name), OFlags::DIRECTORY)?),
+            (FileType::Directory, Some(real)) => Found::Directory(open_real(&real)?.into()),
+            (FileType::Directory, None) => Found::Directory(open_in(directory, Path::new(name), OFlags::DIRECTORY)?),
             _ => Found::Other,
         })
     }
@@ -315,7 +315,7 @@ impl Walk<'_> {
 
 enum Found {
     File(Stamp),
-    Folder(OwnedFd),
+    Directory(OwnedFd),
     Other,
 }
 

@@ -1,10 +1,10 @@
-//! The data folder: what a minion remembers, and where.
+//! The data directory: what a minion remembers, and where.
 //!
 //! ```text
 //!   lock             held by the one process that works here
 //!   minion.key       32 secret bytes: who it is
 //!   minion_id        the id that it last ran under, as text
-//!   born             its incarnation, drawn when the folder was made
+//!   born             its incarnation, drawn when the directory was made
 //!   master list        the newest master list that it verified, with the CA key it verified it under
 //!   routes           which masters answered at which address, if some address is not the master list's
 //!   facts            which grains were reported to the truth last, and as whom
@@ -31,19 +31,19 @@ use std::sync::Arc;
 /// Largest of the small files, in bytes: a master list or the grains set by hand.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Why the data folder cannot be used. One line each.
+/// Why the data directory cannot be used. One line each.
 #[derive(Debug, thiserror::Error)]
-pub enum FolderError {
+pub enum DirectoryError {
     /// The system refuses.
-    #[error("{source}; the data folder {} has to be writable for the user that runs the minion", path.display())]
+    #[error("{source}; the data directory {} has to be writable for the user that runs the minion", path.display())]
     Disk {
-        /// Which file or folder.
+        /// Which file or directory.
         path: PathBuf,
         /// What it said.
         source: std::io::Error,
     },
     /// A file holds something else than it should.
-    #[error("{}: {cause}; restore the file or move the folder away and have the minion accepted anew", path.display())]
+    #[error("{}: {cause}; restore the file or move the directory away and have the minion accepted anew", path.display())]
     Damaged {
         /// Which file.
         path: PathBuf,
@@ -51,23 +51,23 @@ pub enum FolderError {
         cause: String,
     },
     /// Another process works here.
-    #[error("{}: another minion (pid {pid}) works on this folder; give this one its own data_dir", path.display())]
+    #[error("{}: another minion (pid {pid}) works on this directory; give this one its own data_dir", path.display())]
     Taken {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// Who.
         pid: String,
     },
 }
 
-/// The data folder of one minion.
+/// The data directory of one minion.
 #[derive(Clone)]
-pub struct Folder {
+pub struct Directory {
     disk: Arc<dyn Disk>,
     root: PathBuf,
 }
 
-/// What is drawn when the folder is made.
+/// What is drawn when the directory is made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Born {
     /// A reinstalled minion, or one that lost its journal, has another and higher one.
@@ -106,17 +106,17 @@ impl Encoded for ReportedFacts {
     const KIND: u8 = 202;
 }
 
-impl Folder {
-    /// The folder at `root`, made if need be.
-    pub fn open(disk: Arc<dyn Disk>, root: impl Into<PathBuf>) -> Result<Self, FolderError> {
-        let folder = Self { disk, root: root.into() };
-        for path in [folder.root.clone(), folder.outbox(), folder.jobs()] {
-            folder.disk.make_folder(&path).map_err(|source| FolderError::Disk { path, source })?;
+impl Directory {
+    /// The directory at `root`, made if need be.
+    pub fn open(disk: Arc<dyn Disk>, root: impl Into<PathBuf>) -> Result<Self, DirectoryError> {
+        let dir = Self { disk, root: root.into() };
+        for path in [dir.root.clone(), dir.outbox(), dir.jobs()] {
+            dir.disk.make_dir(&path).map_err(|source| DirectoryError::Disk { path, source })?;
         }
-        Ok(folder)
+        Ok(dir)
     }
 
-    /// The folder at `root` as it is, without making anything: for reading.
+    /// The directory at `root` as it is, without making anything: for reading.
     pub fn at(disk: Arc<dyn Disk>, root: impl Into<PathBuf>) -> Self {
         Self { disk, root: root.into() }
     }
@@ -126,7 +126,7 @@ impl Folder {
         &self.disk
     }
 
-    /// The folder itself.
+    /// The directory itself.
     pub fn root(&self) -> &Path {
         &self.root
     }
@@ -157,14 +157,14 @@ impl Folder {
     }
 
     /// The id that the minion last ran under, if it ever ran.
-    pub fn id(&self) -> Result<Option<MinionId>, FolderError> {
+    pub fn id(&self) -> Result<Option<MinionId>, DirectoryError> {
         let path = self.root.join("minion_id");
         let id = self.read(&path, FILE_BYTES_MAX)?.map(|bytes| MinionId::new(String::from_utf8_lossy(&bytes).trim()));
-        id.transpose().map_err(|error| FolderError::Damaged { path, cause: error.to_string() })
+        id.transpose().map_err(|error| DirectoryError::Damaged { path, cause: error.to_string() })
     }
 
     /// Keeps the id beside the key, so that it outlives a change of the host's name.
-    pub fn keep_id(&self, id: &MinionId) -> Result<(), FolderError> {
+    pub fn keep_id(&self, id: &MinionId) -> Result<(), DirectoryError> {
         if self.id().is_ok_and(|kept| kept.as_ref() == Some(id)) {
             return Ok(());
         }
@@ -172,15 +172,15 @@ impl Folder {
     }
 
     /// Whether there is an identity key.
-    pub fn has_identity(&self) -> Result<bool, FolderError> {
+    pub fn has_identity(&self) -> Result<bool, DirectoryError> {
         Ok(self.read(&self.root.join("minion.key"), 32)?.is_some())
     }
 
     /// The identity key, made on first use.
-    pub fn identity(&self, entropy: &dyn Entropy) -> Result<Identity, FolderError> {
+    pub fn identity(&self, entropy: &dyn Entropy) -> Result<Identity, DirectoryError> {
         let path = self.root.join("minion.key");
         if let Some(bytes) = self.read(&path, 32)? {
-            let seed: [u8; 32] = bytes.as_slice().try_into().map_err(|_| FolderError::Damaged {
+            let seed: [u8; 32] = bytes.as_slice().try_into().map_err(|_| DirectoryError::Damaged {
                 path: path.clone(),
                 cause: format!("the key has {} bytes instead of 32", bytes.len()),
             })?;
@@ -192,7 +192,7 @@ impl Folder {
     }
 
     /// The incarnation, drawn on first use; `true` if that is now.
-    pub fn born(&self, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<(Born, bool), FolderError> {
+    pub fn born(&self, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<(Born, bool), DirectoryError> {
         match self.read_record::<Born>(&self.root.join("born"))? {
             Some(born) => Ok((born, false)),
             None => Ok((self.be_born(None, clock, entropy)?, true)),
@@ -201,7 +201,7 @@ impl Folder {
 
     /// Draws a new incarnation, above `old`: seconds of the wall clock, so that a reinstalled minion's is higher, and
     /// random below, so that two of one second differ.
-    pub fn be_born(&self, old: Option<Born>, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<Born, FolderError> {
+    pub fn be_born(&self, old: Option<Born>, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<Born, DirectoryError> {
         let seconds = clock.wall_unix_micros() / 1_000_000;
         let drawn = (seconds << 24) | u64::from(u32::from_be_bytes(draw::<4>(entropy)) >> 8);
         let born = Born { incarnation: drawn.max(old.map_or(0, |old| old.incarnation + 1)) };
@@ -210,96 +210,96 @@ impl Folder {
     }
 
     /// The kept master list.
-    pub fn master_list(&self) -> Result<Option<KeptMasterList>, FolderError> {
+    pub fn master_list(&self) -> Result<Option<KeptMasterList>, DirectoryError> {
         self.read_record(&self.root.join("directory"))
     }
 
     /// Keeps a master list.
-    pub fn keep_master_list(&self, kept: &KeptMasterList) -> Result<(), FolderError> {
+    pub fn keep_master_list(&self, kept: &KeptMasterList) -> Result<(), DirectoryError> {
         self.write(&self.root.join("directory"), &encode(kept))
     }
 
     /// Which grains were reported last.
-    pub fn reported_facts(&self) -> Result<ReportedFacts, FolderError> {
+    pub fn reported_facts(&self) -> Result<ReportedFacts, DirectoryError> {
         Ok(self.read_record(&self.root.join("facts"))?.unwrap_or_default())
     }
 
     /// Keeps which grains were reported.
-    pub fn keep_reported_facts(&self, facts: &ReportedFacts) -> Result<(), FolderError> {
+    pub fn keep_reported_facts(&self, facts: &ReportedFacts) -> Result<(), DirectoryError> {
         self.write(&self.root.join("facts"), &encode(facts))
     }
 
     /// The grains set by `grains.setval`, as JSON, so that people can read and mend them.
-    pub fn grains(&self) -> Result<Map, FolderError> {
+    pub fn grains(&self) -> Result<Map, DirectoryError> {
         self.map("grains")
     }
 
     /// The JSON object in the file `name`; an empty one if there is none.
-    pub fn map(&self, name: &str) -> Result<Map, FolderError> {
+    pub fn map(&self, name: &str) -> Result<Map, DirectoryError> {
         let path = self.root.join(name);
         let Some(bytes) = self.read(&path, FILE_BYTES_MAX)? else { return Ok(Map::new()) };
         match serde_json::from_slice(&bytes) {
             Ok(Value::Object(map)) => Ok(map),
-            Ok(_) => Err(FolderError::Damaged { path, cause: "it holds JSON that is no object".into() }),
-            Err(error) => Err(FolderError::Damaged { path, cause: error.to_string() }),
+            Ok(_) => Err(DirectoryError::Damaged { path, cause: "it holds JSON that is no object".into() }),
+            Err(error) => Err(DirectoryError::Damaged { path, cause: error.to_string() }),
         }
     }
 
     /// Keeps grains set by hand.
-    pub fn keep_grains(&self, grains: &Map) -> Result<(), FolderError> {
+    pub fn keep_grains(&self, grains: &Map) -> Result<(), DirectoryError> {
         self.keep_map("grains", grains)
     }
 
     /// Puts a JSON object in place of the file `name`.
-    pub fn keep_map(&self, name: &str, map: &Map) -> Result<(), FolderError> {
+    pub fn keep_map(&self, name: &str, map: &Map) -> Result<(), DirectoryError> {
         self.write(&self.root.join(name), Value::Object(map.clone()).to_string().as_bytes())
     }
 
     /// The record in the file `name`, `None` if there is none.
-    pub fn record<T: Encoded>(&self, name: &str) -> Result<Option<T>, FolderError> {
+    pub fn record<T: Encoded>(&self, name: &str) -> Result<Option<T>, DirectoryError> {
         self.read_record(&self.root.join(name))
     }
 
     /// Puts a record in place of the file `name`.
-    pub fn keep_record<T: Encoded>(&self, name: &str, record: &T) -> Result<(), FolderError> {
+    pub fn keep_record<T: Encoded>(&self, name: &str, record: &T) -> Result<(), DirectoryError> {
         self.write(&self.root.join(name), &encode(record))
     }
 
     /// Forgets the marks of a job that is settled.
-    pub fn forget_job(&self, jid: JobId) -> Result<(), FolderError> {
+    pub fn forget_job(&self, jid: JobId) -> Result<(), DirectoryError> {
         for path in [self.job_started(jid), self.job_lock(jid)] {
-            self.disk.remove(&path).map_err(|source| FolderError::Disk { path, source })?;
+            self.disk.remove(&path).map_err(|source| DirectoryError::Disk { path, source })?;
         }
         Ok(())
     }
 
-    fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>, FolderError> {
-        self.disk.read(path, bytes_max).map_err(|source| FolderError::Disk { path: path.into(), source })
+    fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>, DirectoryError> {
+        self.disk.read(path, bytes_max).map_err(|source| DirectoryError::Disk { path: path.into(), source })
     }
 
-    fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), FolderError> {
-        self.disk.replace(path, bytes).map_err(|source| FolderError::Disk { path: path.into(), source })
+    fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
+        self.disk.replace(path, bytes).map_err(|source| DirectoryError::Disk { path: path.into(), source })
     }
 
-    fn read_record<T: Encoded>(&self, path: &Path) -> Result<Option<T>, FolderError> {
+    fn read_record<T: Encoded>(&self, path: &Path) -> Result<Option<T>, DirectoryError> {
         let Some(bytes) = self.read(path, FILE_BYTES_MAX)? else { return Ok(None) };
-        let damaged = |error: CodecError| FolderError::Damaged { path: path.into(), cause: error.to_string() };
+        let damaged = |error: CodecError| DirectoryError::Damaged { path: path.into(), cause: error.to_string() };
         decode(&bytes).map(Some).map_err(damaged)
     }
 }
 
-/// Holds the data folder for this process until it is dropped or the process ends.
+/// Holds the data directory for this process until it is dropped or the process ends.
 #[derive(Debug)]
-pub struct FolderLock(#[expect(dead_code, reason = "the lock is held by the open file")] std::fs::File);
+pub struct DirectoryLock(#[expect(dead_code, reason = "the lock is held by the open file")] std::fs::File);
 
-/// Takes the folder for this process. Makes it if need be, on the real file system.
-pub fn lock(root: &Path) -> Result<FolderLock, FolderError> {
+/// Takes the directory for this process. Makes it if need be, on the real file system.
+pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
     use rustix::fs::{FlockOperation, flock};
     use std::io::{Read, Write};
     use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
     let disk = |path: &Path| {
         let shown = path.display().to_string();
-        move |error: std::io::Error| FolderError::Disk {
+        move |error: std::io::Error| DirectoryError::Disk {
             path: root.into(),
             source: std::io::Error::new(error.kind(), format!("{shown}: {error}")),
         }
@@ -312,10 +312,10 @@ pub fn lock(root: &Path) -> Result<FolderLock, FolderError> {
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         let mut pid = String::new();
         file.take(20).read_to_string(&mut pid).map_err(disk(&path))?;
-        return Err(FolderError::Taken { path: root.into(), pid: pid.trim().to_owned() });
+        return Err(DirectoryError::Taken { path: root.into(), pid: pid.trim().to_owned() });
     }
     file.set_len(0).map_err(disk(&path))?;
     // The pid is only for the message above, and a minion has to start on a full disk.
     let _ = file.write_all(std::process::id().to_string().as_bytes());
-    Ok(FolderLock(file))
+    Ok(DirectoryLock(file))
 }
