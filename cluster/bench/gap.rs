@@ -3,7 +3,7 @@
 use crate::load;
 use crate::question::{Bench, map};
 use parking_lot::Mutex;
-use saltern_consensus::truth::ProposeRequest;
+use saltern_consensus::handle::ProposeRequest;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<Stri
         let (bench, clock, seen) = (bench.clone(), Arc::clone(&clock), Arc::clone(&seen));
         writers.spawn(async move {
             while clock.monotonic() < end {
-                let write = bench.truth.propose(ProposeRequest::control(load::note(&bench, number)));
+                let write = bench.consensus.propose(ProposeRequest::control(load::note(&bench, number)));
                 // A write that outlasts the measurement does not count.
                 let left = end.saturating_sub(clock.monotonic());
                 match tokio::time::timeout(left, write).await {

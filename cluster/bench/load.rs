@@ -4,7 +4,7 @@ use crate::question::{Bench, map};
 use crate::stock::{for_job, outcome, parts};
 use crate::tally::Tally;
 use anyhow::Context;
-use saltern_consensus::truth::{ProposeError, ProposeRequest};
+use saltern_consensus::handle::{ProposeError, ProposeRequest};
 use saltern_delivery::inbox::Asker;
 use saltern_store::command::{Command, KeyCommand, MineCommand};
 use saltern_wire::cast;
@@ -62,10 +62,10 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
         let identity = Identity::from_seed(draw(&*entropy));
         let minion: MinionId = format!("bench-{number}").parse().context("a name")?;
         let command = Command::Key(KeyCommand::Submit { minion, public_key: identity.public_key(), source: None });
-        let truth = bench.truth.clone();
+        let consensus = bench.consensus.clone();
         enrolling.spawn(async move {
             loop {
-                match truth.propose(ProposeRequest::control(command.clone())).await {
+                match consensus.propose(ProposeRequest::control(command.clone())).await {
                     Ok(committed) => return committed.applied.map(drop).map_err(anyhow::Error::from),
                     Err(ProposeError::Busy) => tokio::time::sleep(REFUSED_PAUSE).await,
                     Err(error) => return Err(error.into()),
@@ -80,13 +80,13 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
 }
 
 fn accepted(bench: &Bench) -> u32 {
-    cast::saturating::<u32>(bench.truth.tables().accepted_ordinals().len())
+    cast::saturating::<u32>(bench.consensus.tables().accepted_ordinals().len())
 }
 
 /// Entries of one write each.
 pub async fn single(bench: &Bench, writers: u32, within: Duration) -> anyhow::Result<Map<String, Value>> {
     let write = |bench: Bench, writer: u32| async move {
-        let written = bench.truth.propose(ProposeRequest::control(note(&bench, writer))).await;
+        let written = bench.consensus.propose(ProposeRequest::control(note(&bench, writer))).await;
         match written {
             Ok(committed) => committed.applied.map(|_| true).map_err(anyhow::Error::from),
             Err(ProposeError::Busy | ProposeError::NoQuorum) => Ok(false),
@@ -162,7 +162,7 @@ pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Res
         }
     }
     // Not one of the first, who send: what a minion without a key sends is refused.
-    let victim = bench.truth.tables().keys().into_iter().next_back().context("there is a key: prepare first")?;
+    let victim = bench.consensus.tables().keys().into_iter().next_back().context("there is a key: prepare first")?;
     let target = (victim.minion.clone(), victim.fingerprint());
     let mut reject = true;
     let tally = {
@@ -174,7 +174,7 @@ pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Res
             let by = String::from("bench");
             let command = if reject { KeyCommand::Reject { keys, by } } else { KeyCommand::Accept { keys, by } };
             let started = clock.monotonic();
-            bench.truth.propose(ProposeRequest::control(Command::Key(command))).await?;
+            bench.consensus.propose(ProposeRequest::control(Command::Key(command))).await?;
             tally.note(clock.monotonic().saturating_sub(started));
             reject = !reject;
             tokio::time::sleep(REFUSED_PAUSE).await;

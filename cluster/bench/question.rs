@@ -4,7 +4,7 @@ use crate::stock::Stock;
 use crate::{gap, load};
 use anyhow::Context;
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_delivery::inbox::Inbox;
 use saltern_node::Node;
 use saltern_wire::MasterId;
@@ -53,7 +53,7 @@ enum Question {
 /// What the measurements need of a running master.
 #[derive(Clone)]
 pub struct Bench {
-    pub truth: Truth,
+    pub consensus: Consensus,
     pub inbox: Inbox,
     pub io: Io,
     pub stock: Arc<Stock>,
@@ -62,12 +62,12 @@ pub struct Bench {
 impl Bench {
     /// Of `node`, with an inbox of its own.
     pub fn new(node: &Node) -> Self {
-        let replica: Arc<dyn Replica> = Arc::new(node.truth.clone());
+        let replica: Arc<dyn Replica> = Arc::new(node.consensus.clone());
         let clock = Arc::clone(&node.io.clock);
-        let rejections = Arc::clone(node.truth.rejections());
+        let rejections = Arc::clone(node.consensus.rejections());
         let inbox = Inbox::start(replica, clock, rejections, node.tasks(), node.stopping());
         let stock = Arc::new(Stock::new(Arc::clone(&node.jobs), Arc::clone(&node.io.entropy)));
-        Self { truth: node.truth.clone(), inbox, io: node.io.clone(), stock }
+        Self { consensus: node.consensus.clone(), inbox, io: node.io.clone(), stock }
     }
 
     async fn answer(&self, question: Question) -> anyhow::Result<Map<String, Value>> {
@@ -85,7 +85,7 @@ impl Bench {
             Question::Fill { mib } => load::fill(self, mib).await,
             Question::Revoke { millis, large } => load::revoke(self, Duration::from_millis(millis), large).await,
             Question::Transfer { to } => {
-                self.truth.group().transfer(MasterId(to)).await?;
+                self.consensus.group().transfer(MasterId(to)).await?;
                 Ok(Map::new())
             }
             Question::Snapshot => self.snapshot().await,
@@ -93,9 +93,9 @@ impl Bench {
     }
 
     fn position(&self) -> Map<String, Value> {
-        let state = self.truth.group().leader_state();
+        let state = self.consensus.group().leader_state();
         map(json!({
-            "id": self.truth.id().0,
+            "id": self.consensus.id().0,
             "leads": u8::from(state.is_self),
             "leader": state.leader.map_or(0, |leader| leader.0),
             "term": state.term,
@@ -107,8 +107,8 @@ impl Bench {
 
     async fn snapshot(&self) -> anyhow::Result<Map<String, Value>> {
         let started = self.io.clock.monotonic();
-        let group = self.truth.group();
-        let wanted = self.truth.revision().0;
+        let group = self.consensus.group();
+        let wanted = self.consensus.revision().0;
         let made = async {
             group.snapshot().await?;
             loop {

@@ -11,7 +11,7 @@ use saltern_consensus::raft::machine::{DiskWork, Machine};
 use saltern_consensus::raft::service::RaftService;
 use saltern_consensus::raft::{Group, GroupConfig, GroupError, LeaderState};
 use saltern_consensus::space::Space;
-use saltern_consensus::truth::{ProposeError, ProposeRequest, Truth};
+use saltern_consensus::handle::{ProposeError, ProposeRequest, Consensus};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_store::command::{Command, MineCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
@@ -319,8 +319,8 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     group.bootstrap(id, &address(id)).await.expect("the only member");
     until(&group, "a leader", |state| state.is_self).await;
     let shares = Keyring::of_shares(None);
-    let truth = Truth::new(id, shares, group, mesh, Arc::new(SystemClock::new()), Arc::new(SystemEntropy), LEVEL);
-    truth.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
+    let consensus = Consensus::new(id, shares, group, mesh, Arc::new(SystemClock::new()), Arc::new(SystemEntropy), LEVEL);
+    consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
 
     let value = Some(Value::String("x".repeat(FLOOD_BYTES)));
     let reports = vec![MineReport { function: "flood".into(), value, stamp: MineStamp::default() }];
@@ -328,16 +328,16 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     let landed = Arc::new(AtomicUsize::new(0));
     let mut flood = tokio::task::JoinSet::new();
     for _ in 0..FLOOD {
-        let (truth, command, landed) = (truth.clone(), command.clone(), Arc::clone(&landed));
+        let (consensus, command, landed) = (consensus.clone(), command.clone(), Arc::clone(&landed));
         flood.spawn(async move {
-            let proposed = truth.propose(ProposeRequest::bulk(command)).await;
+            let proposed = consensus.propose(ProposeRequest::bulk(command)).await;
             landed.fetch_add(1, Ordering::Relaxed);
             proposed
         });
     }
     let first = flood.join_next().await.expect("a flood").expect("no panic");
     assert!(matches!(first, Ok(_) | Err(ProposeError::Busy)));
-    truth.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
+    consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
     let before = landed.load(Ordering::Relaxed);
     assert!(before < FLOOD / 2, "{before} of {FLOOD} bulk proposals went first");
     while let Some(proposed) = flood.join_next().await {

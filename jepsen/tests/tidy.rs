@@ -179,10 +179,10 @@ fn strayed_words(files: &[File]) -> Vec<String> {
 #[test]
 fn confined_words_stay_at_home() {
     clean(strayed_words(&repository()));
-    let raft = File::made_up("cluster/consensus/src/truth/mod.rs", "//! By openraft.\nfn f() { openraft::new(); }\n");
+    let raft = File::made_up("cluster/consensus/src/handle/mod.rs", "//! By openraft.\nfn f() { openraft::new(); }\n");
     noticed(
         &strayed_words(&[raft]),
-        &["cluster/consensus/src/truth/mod.rs:2", "openraft", "cluster/consensus/src/raft/"],
+        &["cluster/consensus/src/handle/mod.rs:2", "openraft", "cluster/consensus/src/raft/"],
     );
     let clock = File::made_up("minion/src/agent.rs", "//! x\nlet now = tokio::time::Instant::now();\n");
     noticed(&strayed_words(&[clock]), &["minion/src/agent.rs:2", "pubsub/src/clock.rs"]);

@@ -32,7 +32,7 @@ pub fn serve(
     if let Some(proxy) = &api.proxy {
         tasks.spawn(report_violations(Arc::clone(&proxy.violations), Arc::clone(api), stop.clone()));
     }
-    let replica: Arc<dyn Replica> = Arc::new(api.truth.clone());
+    let replica: Arc<dyn Replica> = Arc::new(api.consensus.clone());
     tasks.spawn(api.history.clone().listen(api.presence.clone(), replica, stop.clone()));
     tasks.spawn(serve_unix(unix, context(), tasks.clone()));
     tasks.spawn(serve_tls(tcp, congestion, tls, context(), tasks.clone()));
@@ -44,7 +44,7 @@ async fn report_violations(violations: Arc<Violations>, api: Arc<Api>, stop: Can
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = api.truth.next_period(VIOLATIONS_EVERY) => {}
+            () = api.consensus.next_period(VIOLATIONS_EVERY) => {}
         }
         for violation in violations.take().violations {
             let data =

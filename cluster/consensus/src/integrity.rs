@@ -12,7 +12,7 @@
 //!
 //! **It refuses** to guess which of two is right, and to count a master that does not vote or does not answer.
 
-use crate::truth::Truth;
+use crate::handle::Consensus;
 use saltern_store::Check;
 use saltern_wire::MasterId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,13 +43,13 @@ pub enum Finding {
 }
 
 /// Compares, while the master runs.
-pub async fn compare_all(truth: Truth) {
+pub async fn compare_all(consensus: Consensus) {
     let mut told = None;
     loop {
-        truth.next_period(COMPARE_EVERY).await;
-        let voters = truth.group().leader_state().voters;
-        let own = truth.tables().checks();
-        match find(truth.id(), &own, &truth.checks_of_others(), &voters) {
+        consensus.next_period(COMPARE_EVERY).await;
+        let voters = consensus.group().leader_state().voters;
+        let own = consensus.tables().checks();
+        match find(consensus.id(), &own, &consensus.checks_of_others(), &voters) {
             Finding::Agrees => {}
             Finding::Odd { index, majority } => {
                 let names: Vec<String> = majority.iter().map(|master| master.to_string()).collect();
@@ -57,7 +57,7 @@ pub async fn compare_all(truth: Truth) {
                     "its hash at entry {index} differs from the one on which a majority agrees (masters {})",
                     names.join(", ")
                 );
-                return truth.tables().differs(&cause);
+                return consensus.tables().differs(&cause);
             }
             Finding::Split { index, others } if told != Some(index) => {
                 told = Some(index);
@@ -68,7 +68,7 @@ pub async fn compare_all(truth: Truth) {
                     "the states of masters differ and no majority tells which one is right: no master stops. Save a snapshot, \
                      and have one of them rejoin (`saltern-master rejoin --force`) once you know which"
                 );
-                truth.note_split(index);
+                consensus.note_split(index);
             }
             Finding::Split { .. } => {}
         }

@@ -6,7 +6,7 @@
 //! **Invariants.** A voter that does not answer holds the level back: the leader cannot know what it runs. The level never falls, so a
 //! master that is put back to an older version afterwards refuses to start, and says so.
 
-use crate::truth::{ProposeRequest, RaftMember, Truth};
+use crate::handle::{ProposeRequest, RaftMember, Consensus};
 use saltern_store::command::Command;
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The duty. Runs until its future is dropped.
-pub async fn raise_all(truth: Truth) {
+pub async fn raise_all(consensus: Consensus) {
     loop {
-        truth.next_period(LOOK_EVERY).await;
-        let status = truth.status();
-        if !status.quorum.fresh || status.quorum.leader != Some(truth.id()) || truth.tables().cluster().is_none() {
+        consensus.next_period(LOOK_EVERY).await;
+        let status = consensus.status();
+        if !status.quorum.fresh || status.quorum.leader != Some(consensus.id()) || consensus.tables().cluster().is_none() {
             continue;
         }
-        let (stands, common) = (truth.tables().level(), common(&status.members));
+        let (stands, common) = (consensus.tables().level(), common(&status.members));
         let Some(level) = common.filter(|level| *level > stands) else { continue };
-        match truth.propose(ProposeRequest::control(Command::Level { level })).await {
+        match consensus.propose(ProposeRequest::control(Command::Level { level })).await {
             Ok(_) => tracing::info!(from = stands, to = level, "every voter knows it: the feature level has risen"),
             Err(error) => tracing::debug!(%error, level, "the feature level has not risen yet; trying again"),
         }

@@ -6,7 +6,7 @@
 //!                └── applied entries, to every subscriber
 //! ```
 //!
-//! [`truth`] is the only way to change anything. [`raft`] is the only directory that knows the Raft library. [`replica`] is the part of
+//! [`handle`] is the only way to change anything. [`raft`] is the only directory that knows the Raft library. [`replica`] is the part of
 //! the truth that the crates above need, as a trait that tests implement in memory. [`pki`] and [`ca`] say who the masters are.
 //!
 //! **Invariants.** Only proposals are forwarded to the leader; a master answers reads from its own copy and says how fresh that is.
@@ -27,5 +27,5 @@ pub mod space;
 pub mod stamper;
 #[cfg(feature = "testing")]
 pub mod testing;
-pub mod truth;
+pub mod handle;
 pub mod upkeep;

@@ -1,4 +1,4 @@
-//! A real Raft group of one master, for the tests of crates that need a whole [`Truth`].
+//! A real Raft group of one master, for the tests of crates that need a whole [`Consensus`].
 //!
 //! The log and the tables are in memory, and the master starts no thread. A test that uses
 //! `#[tokio::test(start_paused = true)]` therefore never waits for real time.
@@ -12,7 +12,7 @@ use crate::raft::machine::{DiskWork, Machine};
 use crate::raft::{Group, GroupConfig};
 use crate::replica::memory::{CLUSTER, ca, master_list, master_key};
 use crate::space::Space;
-use crate::truth::{ProposeRequest, Truth};
+use crate::handle::{ProposeRequest, Consensus};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
@@ -36,7 +36,7 @@ const STATE_SECRET: [u8; 32] = [5; 32];
 /// The only master of a bootstrapped cluster. Its methods panic if they fail.
 pub struct SingleMaster {
     /// The replicated state.
-    pub truth: Truth,
+    pub consensus: Consensus,
     /// The keyring with the cluster's state secret.
     pub ring: Arc<Keyring>,
     /// The master's clock, which follows the runtime's, and its other I/O.
@@ -62,10 +62,10 @@ impl SingleMaster {
 
         let clock = Arc::clone(&io.clock);
         let entropy = Arc::clone(&io.entropy);
-        let truth = Truth::new(ID, Keyring::of_shares(None), group, mesh, clock, entropy, LEVEL);
-        tokio::spawn(truth.clone().confirm_all());
+        let consensus = Consensus::new(ID, Keyring::of_shares(None), group, mesh, clock, entropy, LEVEL);
+        tokio::spawn(consensus.clone().confirm_all());
 
-        let master = Self { truth, ring: Keyring::new(&Zeroizing::new(STATE_SECRET)), io };
+        let master = Self { consensus, ring: Keyring::new(&Zeroizing::new(STATE_SECRET)), io };
         let bootstrap = MasterCommand::Bootstrap {
             cluster: CLUSTER,
             ca: ca().public_key(),
@@ -81,7 +81,7 @@ impl SingleMaster {
 
     /// Commits and applies `command`.
     pub async fn apply(&self, command: Command) {
-        let committed = self.truth.propose(ProposeRequest::control(command)).await;
+        let committed = self.consensus.propose(ProposeRequest::control(command)).await;
         committed.expect("one master is a majority").applied.expect("the command is valid");
     }
 
@@ -94,24 +94,24 @@ impl SingleMaster {
 
         let keys = vec![(minion.clone(), public_key.fingerprint())];
         self.apply(Command::Key(KeyCommand::Accept { keys, by: "root".into() })).await;
-        self.truth.tables().ordinal_of(minion).expect("the key was just accepted")
+        self.consensus.tables().ordinal_of(minion).expect("the key was just accepted")
     }
 
     /// Returns an operator's `state.apply` job for one minion, at the current revisions.
     ///
     /// The test may change the job before it passes it to [`Self::open`].
     pub fn job_for(&self, minion: Ordinal) -> Job {
-        let now = self.truth.now();
+        let now = self.consensus.now();
         Job {
             cluster: CLUSTER,
             generation: 1,
-            jid: JobId::mint(now, self.truth.revision().0),
+            jid: JobId::mint(now, self.consensus.revision().0),
             master: ID,
             function: "state.apply".into(),
             arguments: Vec::new(),
             keywords: Map::new(),
             nested: Vec::new(),
-            revisions: Some(self.truth.tables().revisions()),
+            revisions: Some(self.consensus.tables().revisions()),
             target: Target::glob("*"),
             targets: [minion.0].into_iter().collect(),
             unmatched: Vec::new(),

@@ -4,7 +4,7 @@
 //! Every step is a sweep: it looks at what is and does what is due. Nothing of it is in the truth, and no two masters need to do
 //! it at the same time.
 
-use crate::truth::Truth;
+use crate::handle::Consensus;
 use saltern_store::StoreError;
 use std::time::Duration;
 
@@ -22,37 +22,37 @@ const SNAPSHOT_TIMES_MAX: u64 = 2;
 const SNAPSHOT_BYTES_SPARE: u64 = 64 * 1024 * 1024;
 
 /// Keeps the log short, while the master runs.
-pub async fn compact_all(truth: Truth) {
+pub async fn compact_all(consensus: Consensus) {
     loop {
-        truth.next_period(LOG_EVERY).await;
-        if let Err(error) = truth.group().compact().await {
+        consensus.next_period(LOG_EVERY).await;
+        if let Err(error) = consensus.group().compact().await {
             tracing::debug!(%error, "the log was not made shorter; trying again");
         }
     }
 }
 
 /// Gives the disk back what is not needed, while the master runs.
-pub async fn reclaim_all(truth: Truth) {
+pub async fn reclaim_all(consensus: Consensus) {
     loop {
         tokio::time::sleep(RECLAIM_EVERY).await;
-        if let Err(error) = reclaim(&truth).await {
+        if let Err(error) = reclaim(&consensus).await {
             tracing::warn!(%error, "unused disk space was not reclaimed; trying again");
         }
     }
 }
 
-async fn reclaim(truth: &Truth) -> Result<(), StoreError> {
-    let machine = truth.group().machine();
+async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
+    let machine = consensus.group().machine();
     let state = std::sync::Arc::clone(machine.tables());
     let reclaimed = machine.disk_work().run(move || state.reclaim()).await.unwrap_or(Ok(false))?;
     if reclaimed {
         tracing::debug!("reclaimed the disk space of forgotten jobs");
     }
-    truth.group().reclaim_log().await?;
+    consensus.group().reclaim_log().await?;
     let held = machine.snapshots().bytes();
     if held > machine.tables().disk_bytes()?.saturating_mul(SNAPSHOT_TIMES_MAX).saturating_add(SNAPSHOT_BYTES_SPARE) {
         // Two are kept, so that this is done twice; a state that has not moved gives the same one.
-        if let Err(error) = truth.group().snapshot().await {
+        if let Err(error) = consensus.group().snapshot().await {
             tracing::debug!(%error, "no snapshot takes the place of larger ones yet; trying again");
         }
     }

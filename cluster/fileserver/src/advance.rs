@@ -45,11 +45,11 @@ pub(crate) struct Round {
 
 /// Returns once a majority of the voters holds `commit`, whose objects are in this master's repository.
 pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, ApiError> {
-    let truth = &local.truth;
+    let consensus = &local.consensus;
     local.require_sound().map_err(|cause| ApiError::new(ApiErrorCode::Busy, cause))?;
     // The voters and the time that count are those of now.
-    truth.confirm(CONFIRM_WITHIN).await?;
-    let (deadline, mut stalled) = (truth.clock().monotonic() + REPLICATE_WITHIN, 0);
+    consensus.confirm(CONFIRM_WITHIN).await?;
+    let (deadline, mut stalled) = (consensus.clock().monotonic() + REPLICATE_WITHIN, 0);
     loop {
         hold(local, commit).await.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
         let round = offer(local, commit).await;
@@ -60,7 +60,7 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
             stalled += 1;
             tokio::time::sleep(STALLED_PAUSE).await;
         }
-        if stalled >= STALLED_ROUNDS_MAX || truth.clock().monotonic() >= deadline {
+        if stalled >= STALLED_ROUNDS_MAX || consensus.clock().monotonic() >= deadline {
             let Round { holders, needed, causes, .. } = round;
             let message = format!(
                 "the revision {} reached the disks of {} of the {needed} voters that it needs ({}), so nothing changed: look at \
@@ -75,28 +75,28 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
 }
 
 async fn hold(local: &Local, commit: ObjectId) -> Result<(), RepositoryError> {
-    local.keep(commit, local.truth.now().plus(OFFER_LASTS)).await;
+    local.keep(commit, local.consensus.now().plus(OFFER_LASTS)).await;
     local.with(move |repository| repository.hold(commit)).await
 }
 
 /// Offers `commit` to every master, this one and learners too, and ends as soon as a majority of the voters holds it.
 async fn offer(local: &Local, commit: ObjectId) -> Round {
-    let truth = &local.truth;
-    let (group, until) = (truth.group().leader_state(), truth.now().plus(OFFER_LASTS));
+    let consensus = &local.consensus;
+    let (group, until) = (consensus.group().leader_state(), consensus.now().plus(OFFER_LASTS));
     let needed = holders_needed(group.voters.len(), group.joint);
     let needed = if planted::is(Planted::AnnounceBeforeMajority) { 1 } else { needed };
     let ask = |master: MasterId| async move {
-        if master == truth.id() {
+        if master == consensus.id() {
             return (master, answer(local, commit, until).await.map_err(NoReply::Failed));
         }
         (master, peers::ask(local, master, FilesCall::Offer { commit, until }).await)
     };
-    let mut replies: FuturesUnordered<_> = truth.mesh().listed().into_iter().map(ask).collect();
+    let mut replies: FuturesUnordered<_> = consensus.mesh().listed().into_iter().map(ask).collect();
     let mut round = Round { holders: Vec::new(), until, needed, fetching: 0, causes: Vec::new() };
     while round.holders.len() < needed
         && let Some((master, reply)) = replies.next().await
     {
-        let name = peers::name(truth, master);
+        let name = peers::name(consensus, master);
         match reply {
             _ if !group.voters.contains(&master) => {}
             Ok(FilesReply::Held) => round.holders.push(master),
@@ -165,7 +165,7 @@ mod tests {
 
         let round = replicate(cluster.files.local(TreeKind::Files), commit).await.unwrap();
 
-        assert_eq!(round.holders, [cluster.master.truth.id()]);
+        assert_eq!(round.holders, [cluster.master.consensus.id()]);
         assert!(cluster.repository(TreeKind::Files).held().unwrap().contains(&commit));
         assert_eq!(cluster.current(TreeKind::Files, "base"), None);
     }
@@ -174,7 +174,7 @@ mod tests {
     async fn an_offer_of_a_revision_that_cannot_be_fetched_is_not_confirmed() {
         let cluster = TestCluster::start().await;
         let commit = ObjectId([1; 20]);
-        let until = cluster.master.truth.now().plus(OFFER_LASTS);
+        let until = cluster.master.consensus.now().plus(OFFER_LASTS);
 
         let reply = answer(cluster.files.local(TreeKind::Files), commit, until).await;
 
@@ -188,7 +188,7 @@ mod tests {
         let local = cluster.files.local(TreeKind::Files);
         local.state.send_modify(|state| state.corrupt = Some("bad disk".into()));
 
-        let reply = answer(local, commit, cluster.master.truth.now().plus(OFFER_LASTS)).await;
+        let reply = answer(local, commit, cluster.master.consensus.now().plus(OFFER_LASTS)).await;
 
         assert_eq!(reply, Err("bad disk".into()));
     }

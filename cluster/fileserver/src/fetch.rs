@@ -99,7 +99,7 @@ impl Fetcher {
                         }
                     });
                 }
-                return Err(format!("fetching from {} failed: {cause}", peers::name(&local.truth, from)));
+                return Err(format!("fetching from {} failed: {cause}", peers::name(&local.consensus, from)));
             }
             self.failed.remove(&from);
         }
@@ -107,7 +107,7 @@ impl Fetcher {
 
     fn wanted(&self) -> BTreeSet<ObjectId> {
         let offered = self.local.state.borrow().offered.clone();
-        let offered = offered.into_iter().filter(|(_, until)| self.local.truth.now() <= *until);
+        let offered = offered.into_iter().filter(|(_, until)| self.local.consensus.now() <= *until);
         offered.map(|(commit, _)| commit).chain(self.local.usable()).collect()
     }
 
@@ -131,7 +131,7 @@ impl Fetcher {
     async fn begin(&mut self, missing: BTreeSet<ObjectId>, held: BTreeSet<ObjectId>) -> Result<Download, String> {
         let local = &*self.local;
         let mut answers: FuturesUnordered<_> =
-            peers::others(&local.truth).into_iter().map(|master| peers::inventory(local, master)).collect();
+            peers::others(&local.consensus).into_iter().map(|master| peers::inventory(local, master)).collect();
         let mut source = None;
         while let Some(answer) = answers.next().await {
             let Some((master, inventory)) = answer.filter(|(_, found)| !found.held.is_disjoint(&missing)) else {
@@ -145,7 +145,7 @@ impl Fetcher {
         let Some((from, want)) = source else {
             let some: Vec<String> = missing.iter().take(NAMED_MAX).map(ObjectId::short).collect();
             let cause = format!("no master that answers has {} of {}", some.join(" or "), local.tree);
-            if local.truth.quorum().fresh {
+            if local.consensus.quorum().fresh {
                 local.state.send_modify(|state| state.lost = missing);
             }
             return Err(cause);
@@ -155,17 +155,17 @@ impl Fetcher {
             // Every holder has failed once: the next attempt goes to another one than this.
             self.failed.clear();
         }
-        let (transfer, have) = (u64::from_be_bytes(draw(&**local.truth.entropy())), held.into_iter().collect());
+        let (transfer, have) = (u64::from_be_bytes(draw(&**local.consensus.entropy())), held.into_iter().collect());
         Ok(Download { from, transfer, want, have, file: spool(&local.data_dir), received_bytes: 0 })
     }
 
     /// Receives the rest of a pack, and holds its revisions.
     async fn finish(&mut self, mut download: Download) -> Result<(), String> {
         let local = &*self.local;
-        let mut heard = local.truth.clock().monotonic();
+        let mut heard = local.consensus.clock().monotonic();
         loop {
             let (size, data) = match peers::ask(local, download.from, download.next_call()).await {
-                Ok(FilesReply::Working) if local.truth.clock().monotonic() < heard + PACK_WITHIN => continue,
+                Ok(FilesReply::Working) if local.consensus.clock().monotonic() < heard + PACK_WITHIN => continue,
                 Ok(FilesReply::Working) => return Err("its pack takes too long".into()),
                 Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => (size, data),
                 Err(NoReply::Failed(cause)) => return Err(cause),
@@ -174,7 +174,7 @@ impl Fetcher {
                     return Err("it does not answer".into());
                 }
             };
-            heard = local.truth.clock().monotonic();
+            heard = local.consensus.clock().monotonic();
             // The rest of the pack, and all of it again in the repository.
             let needed = size.saturating_mul(2).saturating_sub(download.received_bytes);
             if needed > local.room_bytes() {

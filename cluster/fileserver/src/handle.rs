@@ -5,7 +5,7 @@ use crate::packs::Packs;
 use crate::survey::Survey;
 use crate::{advance, fetch, upkeep};
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest};
-use saltern_consensus::truth::{ProposeRequest, Truth};
+use saltern_consensus::handle::{ProposeRequest, Consensus};
 use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::access::Actor;
@@ -49,7 +49,7 @@ impl From<Unavailable> for ApiError {
 /// This master's copy of every usable revision. Cloning is cheap.
 #[derive(Clone)]
 pub struct Files {
-    truth: Truth,
+    consensus: Consensus,
     /// In the order of [`TreeKind::ALL`].
     trees: [Arc<Local>; 2],
     packs: Arc<Packs>,
@@ -58,15 +58,15 @@ pub struct Files {
 impl Files {
     /// Starts the tasks that keep `repositories` at what the truth says.
     pub fn start(
-        truth: &Truth,
+        consensus: &Consensus,
         repositories: &Repositories,
         data_dir: &Path,
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Self {
-        let local = |tree| Arc::new(Local::new(tree, truth.clone(), Arc::clone(repositories.of(tree)), data_dir));
+        let local = |tree| Arc::new(Local::new(tree, consensus.clone(), Arc::clone(repositories.of(tree)), data_dir));
         let packs = Arc::new(Packs::new(tasks.clone(), stop.clone()));
-        let files = Self { truth: truth.clone(), trees: TreeKind::ALL.map(local), packs };
+        let files = Self { consensus: consensus.clone(), trees: TreeKind::ALL.map(local), packs };
         tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().follow()));
         for local in &files.trees {
             tasks.spawn(stop.clone().run_until_cancelled_owned(fetch::run(Arc::clone(local))));
@@ -111,10 +111,10 @@ impl Files {
 
     /// Makes sure that `commit` is usable and whole on this disk. Waits a moment for one that is on its way.
     pub async fn require(&self, tree: TreeKind, commit: ObjectId) -> Result<(), Unavailable> {
-        if !self.truth.tables().is_usable(tree, commit) {
+        if !self.consensus.tables().is_usable(tree, commit) {
             // The asker may have it from a master that is ahead of this one.
-            self.truth.confirm(ARRIVES_WITHIN).await.map_err(|_| Unavailable::Lacking(commit))?;
-            if !self.truth.tables().is_usable(tree, commit) {
+            self.consensus.confirm(ARRIVES_WITHIN).await.map_err(|_| Unavailable::Lacking(commit))?;
+            if !self.consensus.tables().is_usable(tree, commit) {
                 return Err(Unavailable::Unusable(commit));
             }
         }
@@ -174,19 +174,19 @@ impl Files {
     pub async fn have_same_remotes(&self, tree: TreeKind) -> bool {
         let local = self.local(tree);
         let own = local.state.borrow().remotes;
-        let asked = self.truth.mesh().listed().into_iter().map(|master| crate::peers::inventory(local, master));
+        let asked = self.consensus.mesh().listed().into_iter().map(|master| crate::peers::inventory(local, master));
         let answers = futures::future::join_all(asked).await;
         answers.into_iter().all(|answer| answer.is_some_and(|(_, inventory)| inventory.remotes == own))
     }
 
     /// The truth that it follows.
-    pub fn truth(&self) -> &Truth {
-        &self.truth
+    pub fn consensus(&self) -> &Consensus {
+        &self.consensus
     }
 
     /// Asks the masters that answer probes what they hold.
     pub async fn survey(&self) -> Survey {
-        self.survey_of(&self.truth.reachable()).await
+        self.survey_of(&self.consensus.reachable()).await
     }
 
     /// Asks `masters` what they hold.
@@ -232,7 +232,7 @@ impl Files {
         request: Option<RequestId>,
     ) -> Result<Revision, ApiError> {
         let write = ProposeRequest::control(Command::Files(command)).with_id(request).on_behalf_of(actor);
-        let committed = self.truth.propose(write).await?;
+        let committed = self.consensus.propose(write).await?;
         committed.applied?;
         Ok(committed.revision)
     }
@@ -240,7 +240,7 @@ impl Files {
     /// Wakes the tasks that fetch whenever other revisions may be usable.
     async fn follow(self) {
         let concerns = |effect: &Effect| matches!(effect, Effect::Files { .. } | Effect::Replaced);
-        let mut entries = self.truth.group().machine().filtered_effects(concerns, 1);
+        let mut entries = self.consensus.group().machine().filtered_effects(concerns, 1);
         loop {
             self.trees.iter().for_each(|local| local.wanted.notify_one());
             if let Err(RecvError::Closed) = entries.recv().await {
@@ -328,7 +328,7 @@ mod tests {
         let cluster = TestCluster::start().await;
         let commit = cluster.push(TREE, "base", &[("motd", "hello")]).await;
         let base = Environment::base();
-        let version = cluster.master.truth.tables().environment(TREE, &base).unwrap().current.version;
+        let version = cluster.master.consensus.tables().environment(TREE, &base).unwrap().current.version;
 
         cluster.files.remove(None, TREE, base, version, None).await.unwrap();
 

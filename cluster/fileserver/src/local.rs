@@ -1,7 +1,7 @@
 //! This master's repository of one tree, and what its tasks know of it.
 
 use saltern_consensus::mesh::files::Inventory;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_repository::{GitRepository, Repository, RepositoryError, TreeCache};
 use saltern_wire::LogicalTime;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -97,7 +97,7 @@ pub(crate) struct State {
 
 pub(crate) struct Local {
     pub(crate) tree: TreeKind,
-    pub(crate) truth: Truth,
+    pub(crate) consensus: Consensus,
     pub(crate) repository: Arc<dyn Repository>,
     /// Shared by all views that outlive a request.
     pub(crate) tree_cache: Arc<TreeCache>,
@@ -118,10 +118,10 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(tree: TreeKind, truth: Truth, repository: Arc<dyn Repository>, data_dir: &Path) -> Self {
+    pub(crate) fn new(tree: TreeKind, consensus: Consensus, repository: Arc<dyn Repository>, data_dir: &Path) -> Self {
         Self {
             tree,
-            truth,
+            consensus,
             repository,
             tree_cache: Arc::default(),
             data_dir: data_dir.into(),
@@ -141,7 +141,7 @@ impl Local {
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, RepositoryError> {
         let repository = Arc::clone(&self.repository);
-        let done = self.truth.group().machine().disk_work().run(move || work(&repository)).await?;
+        let done = self.consensus.group().machine().disk_work().run(move || work(&repository)).await?;
         done.inspect_err(|error| self.report(error))
     }
 
@@ -183,17 +183,17 @@ impl Local {
     }
 
     pub(crate) fn usable(&self) -> BTreeSet<ObjectId> {
-        self.truth.tables().usable(self.tree)
+        self.consensus.tables().usable(self.tree)
     }
 
     /// The current revisions of the tree's environments.
     pub(crate) fn current(&self) -> BTreeSet<ObjectId> {
-        self.truth.tables().revisions().of(self.tree).values().copied().collect()
+        self.consensus.tables().revisions().of(self.tree).values().copied().collect()
     }
 
     /// The revisions whose loss an operator has to act on: the current ones, and those that open jobs name.
     pub(crate) fn needed(&self) -> BTreeSet<ObjectId> {
-        &self.current() | &self.truth.tables().revisions_of_open_jobs()
+        &self.current() | &self.consensus.tables().revisions_of_open_jobs()
     }
 
     /// From now on `commit` is not released before the log has passed `until`.
@@ -218,7 +218,7 @@ impl Local {
 
     /// Bytes that may be written without taking the disk's reserve, which the log needs.
     pub(crate) fn room_bytes(&self) -> u64 {
-        let room = self.truth.space().room();
+        let room = self.consensus.space().room();
         room.free_bytes.saturating_sub(room.reserve_bytes)
     }
 

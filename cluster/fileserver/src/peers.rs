@@ -3,7 +3,7 @@
 use crate::local::Local;
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest, Inventory};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_wire::MasterId;
 use saltern_wire::master::master_name;
 use std::collections::BTreeSet;
@@ -27,15 +27,15 @@ pub(crate) enum NoReply {
 }
 
 /// The other masters of the master list.
-pub(crate) fn others(truth: &Truth) -> BTreeSet<MasterId> {
-    let mut others = truth.mesh().listed();
-    others.remove(&truth.id());
+pub(crate) fn others(consensus: &Consensus) -> BTreeSet<MasterId> {
+    let mut others = consensus.mesh().listed();
+    others.remove(&consensus.id());
     others
 }
 
-pub(crate) fn name(truth: &Truth, master: MasterId) -> String {
+pub(crate) fn name(consensus: &Consensus, master: MasterId) -> String {
     // Only for messages, and apply has verified it.
-    master_name(truth.tables().master_list().and_then(|signed| signed.peek().ok()).as_ref(), master)
+    master_name(consensus.tables().master_list().and_then(|signed| signed.peek().ok()).as_ref(), master)
 }
 
 /// Packs travel on the connection for snapshots, so that no proposal waits behind one.
@@ -45,7 +45,7 @@ pub(crate) async fn ask(local: &Local, to: MasterId, call: FilesCall) -> Result<
         FilesCall::Pack { .. } | FilesCall::Read { .. } => (Channel::Snapshot, PART_WITHIN),
     };
     let request = Request::Files(FilesRequest { tree: local.tree, call });
-    match local.truth.mesh().ask(to, channel, &request, within).await {
+    match local.consensus.mesh().ask(to, channel, &request, within).await {
         Ok(Response::Files(reply)) => Ok(reply),
         Ok(Response::Failed(cause)) => Err(NoReply::Failed(cause)),
         Ok(_) | Err(_) => Err(NoReply::Silent),
@@ -54,7 +54,7 @@ pub(crate) async fn ask(local: &Local, to: MasterId, call: FilesCall) -> Result<
 
 /// What a master holds, if it answers. It may be this one.
 pub(crate) async fn inventory(local: &Local, of: MasterId) -> Option<(MasterId, Inventory)> {
-    if of == local.truth.id() {
+    if of == local.consensus.id() {
         return Some((of, local.inventory().await));
     }
     let Ok(FilesReply::Inventory(inventory)) = ask(local, of, FilesCall::Inventory).await else { return None };

@@ -143,7 +143,7 @@ mod tests {
 
     fn losses(cluster: &TestCluster, lost: &[ObjectId]) -> Losses {
         let lost = lost.iter().map(|commit| (TREE, *commit)).collect();
-        Losses { wanted: Wanted::of(cluster.master.truth.tables()), lost }
+        Losses { wanted: Wanted::of(cluster.master.consensus.tables()), lost }
     }
 
     #[tokio::test(start_paused = true)]

@@ -36,7 +36,7 @@ impl Survey {
         }
         let mut current = BTreeMap::new();
         for local in trees {
-            for (name, commit) in local.truth.tables().revisions().of(local.tree) {
+            for (name, commit) in local.consensus.tables().revisions().of(local.tree) {
                 current.insert(format!("{}/{name}", local.tree), (local.tree, *commit));
             }
         }

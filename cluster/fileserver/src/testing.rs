@@ -36,7 +36,7 @@ impl TestCluster {
 
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
-        let files = Files::start(&master.truth, &repositories, data_dir.path(), &tasks, &stop);
+        let files = Files::start(&master.consensus, &repositories, data_dir.path(), &tasks, &stop);
         Self { master, files, data_dir, files_repository, pillar_repository }
     }
 
@@ -57,7 +57,7 @@ impl TestCluster {
     /// Returns the change that makes `commit` the next revision of `environment`, as a push.
     pub fn next_revision(&self, tree: TreeKind, environment: &str, commit: ObjectId) -> Advance {
         let environment = Environment::new(environment).expect("a valid name");
-        let record = self.master.truth.tables().environment(tree, &environment);
+        let record = self.master.consensus.tables().environment(tree, &environment);
         let source = Source {
             kind: SourceKind::Push,
             name: environment.to_string(),
@@ -94,6 +94,6 @@ impl TestCluster {
     /// Returns the id of the current revision of `environment`, or `None` if it does not exist.
     pub fn current(&self, tree: TreeKind, environment: &str) -> Option<ObjectId> {
         let environment = Environment::new(environment).expect("a valid name");
-        self.master.truth.tables().revisions().of(tree).get(&environment).copied()
+        self.master.consensus.tables().revisions().of(tree).get(&environment).copied()
     }
 }

@@ -37,14 +37,14 @@ pub(crate) async fn run(local: Arc<Local>) {
 }
 
 async fn clean_all(local: &Local) {
-    while !local.truth.quorum().fresh {
+    while !local.consensus.quorum().fresh {
         tokio::time::sleep(LOOK_EVERY).await;
     }
     // Twice: the master that made an offer may estimate the time ahead of this one.
-    let forgotten_offers_end = local.truth.now().plus(OFFER_LASTS * 2);
+    let forgotten_offers_end = local.consensus.now().plus(OFFER_LASTS * 2);
     let mut collector = Collector { not_before: Duration::ZERO, size_bytes: 0, released: false };
     loop {
-        local.truth.next_period(LOOK_EVERY).await;
+        local.consensus.next_period(LOOK_EVERY).await;
         let cleaned = async {
             collector.released |= release(local, forgotten_offers_end).await?;
             collector.collect_if_due(local).await
@@ -67,7 +67,7 @@ struct Collector {
 
 impl Collector {
     async fn collect_if_due(&mut self, local: &Local) -> Result<(), RepositoryError> {
-        let now = || local.truth.clock().monotonic();
+        let now = || local.consensus.clock().monotonic();
         let size = async || local.with(|repository| repository.size_bytes()).await;
         if now() < self.not_before || local.require_sound().is_err() {
             return Ok(());
@@ -106,7 +106,7 @@ async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, Reposit
     let held = local.held().await?;
     let Ok(_no_offer) = local.releasing.try_write() else { return Ok(false) };
     // The time first: what became usable up to it is then among the usable.
-    let applied = local.truth.tables().time();
+    let applied = local.consensus.tables().time();
     let mut unwanted = &held - &local.usable();
     local.state.send_modify(|state| {
         state.offered.retain(|_, until| applied <= *until);
@@ -123,9 +123,9 @@ async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, Reposit
 /// Verifies at the start, daily, and after an error.
 async fn verify_all(local: &Local) {
     loop {
-        let began = local.truth.clock().monotonic();
+        let began = local.consensus.clock().monotonic();
         let verified = local.with(|repository| repository.verify()).await;
-        let took = local.truth.clock().monotonic().saturating_sub(began);
+        let took = local.consensus.clock().monotonic().saturating_sub(began);
         match verified {
             Ok(()) => {}
             Err(RepositoryError::Corrupt(cause)) => replace(local, &cause).await,
@@ -153,13 +153,13 @@ async fn replace(local: &Local, cause: &str) {
                 Ok(()) => break,
                 Err(error) => tracing::error!(tree = %local.tree, %error, "the corrupt repository was not removed"),
             }
-        } else if local.truth.clock().monotonic() >= next_repair {
+        } else if local.consensus.clock().monotonic() >= next_repair {
             if repair(local).await.is_ok() {
                 tracing::warn!(tree = %local.tree, "the damage was in no revision; the repository is sound again");
                 local.state.send_modify(|state| state.corrupt = None);
                 return local.wanted.notify_one();
             }
-            next_repair = local.truth.clock().monotonic() + COLLECT_EVERY;
+            next_repair = local.consensus.clock().monotonic() + COLLECT_EVERY;
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -184,14 +184,14 @@ async fn repair(local: &Local) -> Result<(), RepositoryError> {
 
 async fn is_dispensable(local: &Local) -> bool {
     // Tables that lag do not know all that is usable.
-    if !local.truth.quorum().fresh {
+    if !local.consensus.quorum().fresh {
         return false;
     }
     let mut only_here = local.usable();
     if let Ok(held) = local.held().await {
         only_here.retain(|commit| held.contains(commit));
     }
-    let asked = peers::others(&local.truth).into_iter().map(|master| peers::inventory(local, master));
+    let asked = peers::others(&local.consensus).into_iter().map(|master| peers::inventory(local, master));
     for (_, inventory) in join_all(asked).await.into_iter().flatten() {
         only_here.retain(|commit| !inventory.held.contains(commit));
     }
@@ -237,7 +237,7 @@ mod tests {
         let cluster = TestCluster::start().await;
         let local = cluster.files.local(TREE);
         let offered = hold_unusable(&cluster);
-        local.keep(offered, local.truth.now().plus(Duration::from_secs(1))).await;
+        local.keep(offered, local.consensus.now().plus(Duration::from_secs(1))).await;
 
         // The clock alone is not enough: a late proposal is judged by the time in the log.
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -255,7 +255,7 @@ mod tests {
         let local = cluster.files.local(TREE);
         let commit = hold_unusable(&cluster);
 
-        release(local, local.truth.now().plus(OFFER_LASTS)).await.unwrap();
+        release(local, local.consensus.now().plus(OFFER_LASTS)).await.unwrap();
 
         assert_eq!(held(&cluster), [commit]);
     }

@@ -6,7 +6,7 @@
 use saltern_consensus::ca::Unsigned;
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{ProposeError, ProposeRequest};
+use saltern_consensus::handle::{ProposeError, ProposeRequest};
 use saltern_store::StoreError;
 use saltern_store::command::{Command, MasterCommand, CommandError};
 use saltern_wire::RequestId;

@@ -16,7 +16,7 @@
 use crate::regions::duty;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use saltern_consensus::truth::{ProposeRequest, Truth};
+use saltern_consensus::handle::{ProposeRequest, Consensus};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::Value;
 use saltern_wire::io::{Address, Disk, Link, Listener, TransportError};
@@ -59,12 +59,12 @@ pub enum InvalidSetting {
 /// Checks a new value against what this master knows of the cluster, and returns the commands that set it, in order.
 ///
 /// There are two commands when `profile` becomes `auto` and the round trips are measured: the second one sets `timing`.
-pub fn plan_change(truth: &Truth, name: &str, value: &Value) -> Result<Vec<Command>, InvalidSetting> {
-    let changed = truth.tables().settings().with(name, value)?;
+pub fn plan_change(consensus: &Consensus, name: &str, value: &Value) -> Result<Vec<Command>, InvalidSetting> {
+    let changed = consensus.tables().settings().with(name, value)?;
     let set = |name: &str, value: Value| Command::Settings(SettingsCommand::Set { name: name.into(), value });
     let mut commands = vec![set(name, value.clone())];
 
-    let Some(master_list) = truth.tables().master_list().and_then(|signed| signed.peek().ok()) else {
+    let Some(master_list) = consensus.tables().master_list().and_then(|signed| signed.peek().ok()) else {
         return Ok(commands);
     };
     match name {
@@ -73,9 +73,9 @@ pub fn plan_change(truth: &Truth, name: &str, value: &Value) -> Result<Vec<Comma
             return Err(InvalidSetting::Unsuitable(reason.into()));
         }
         "profile" => match changed.profile.fixed() {
-            Some(profile) => duty::check_profile(truth, &directory, profile)
+            Some(profile) => duty::check_profile(consensus, &master_list, profile)
                 .map_err(|unfit| InvalidSetting::Unsuitable(unfit.to_string()))?,
-            None => commands.extend(duty::measured_profile(truth, &master_list).map(|fits| set("timing", json!(fits)))),
+            None => commands.extend(duty::measured_profile(consensus, &master_list).map(|fits| set("timing", json!(fits)))),
         },
         "preferred_region" => {
             let regions: BTreeSet<&str> = master_list.masters.iter().map(|master| master.region.as_str()).collect();
@@ -155,24 +155,24 @@ impl Applier {
     }
 
     /// Warns of configured values that the cluster overrides, and writes the pending values. Waits for a quorum.
-    pub async fn run(mut self, truth: Truth) {
+    pub async fn run(mut self, consensus: Consensus) {
         if self.configured.is_empty() && self.applied.is_empty() {
             return;
         }
-        confirm(&truth).await;
+        confirm(&consensus).await;
 
         let mut unedited = self.configured.clone();
         unedited.retain(|name, _| !self.pending.contains_key(name));
-        for overridden in truth.tables().settings().overridden(&unedited) {
+        for overridden in consensus.tables().settings().overridden(&unedited) {
             tracing::warn!("{overridden}; {}", overridden.remedy());
         }
 
         // The values are written concurrently, because the cluster may reject one of them for ever.
         let mut writes = FuturesUnordered::new();
         for (name, value) in self.pending.clone() {
-            let truth = truth.clone();
+            let consensus = consensus.clone();
             writes.push(async move {
-                write(&truth, &name, &value).await;
+                write(&consensus, &name, &value).await;
                 name
             });
         }
@@ -214,8 +214,8 @@ impl Applier {
 }
 
 /// Tries to set `name` until the cluster has `value`, or until an operator has set it to something else.
-async fn write(truth: &Truth, name: &str, value: &Value) {
-    let current = || truth.tables().settings().get(name);
+async fn write(consensus: &Consensus, name: &str, value: &Value) {
+    let current = || consensus.tables().settings().get(name);
     let before = current();
     if before.as_ref() == Some(value) {
         return;
@@ -223,7 +223,7 @@ async fn write(truth: &Truth, name: &str, value: &Value) {
 
     let mut is_logged = false;
     while current() == before {
-        match try_write(truth, name, value).await {
+        match try_write(consensus, name, value).await {
             Ok(()) => {
                 tracing::info!(setting = name, %value, "changed a cluster setting to match this master's configuration");
                 return;
@@ -237,21 +237,21 @@ async fn write(truth: &Truth, name: &str, value: &Value) {
                 tokio::time::sleep(RETRY_REJECTED).await;
             }
         }
-        confirm(truth).await;
+        confirm(consensus).await;
     }
 }
 
 /// Waits until this master has applied everything that the cluster has acknowledged.
-async fn confirm(truth: &Truth) {
-    while truth.confirm(CONFIRM_TIMEOUT).await.is_err() || truth.tables().cluster().is_none() {
+async fn confirm(consensus: &Consensus) {
+    while consensus.confirm(CONFIRM_TIMEOUT).await.is_err() || consensus.tables().cluster().is_none() {
         tokio::time::sleep(RETRY_WITHOUT_QUORUM).await;
     }
 }
 
-async fn try_write(truth: &Truth, name: &str, value: &Value) -> Result<(), NotWritten> {
-    let commands = plan_change(truth, name, value).map_err(|error| NotWritten::Rejected(error.to_string()))?;
+async fn try_write(consensus: &Consensus, name: &str, value: &Value) -> Result<(), NotWritten> {
+    let commands = plan_change(consensus, name, value).map_err(|error| NotWritten::Rejected(error.to_string()))?;
     for command in commands {
-        let committed = truth.propose(ProposeRequest::control(command)).await.map_err(|_| NotWritten::Unavailable)?;
+        let committed = consensus.propose(ProposeRequest::control(command)).await.map_err(|_| NotWritten::Unavailable)?;
         committed.applied.map_err(|refused| NotWritten::Rejected(refused.to_string()))?;
     }
     Ok(())

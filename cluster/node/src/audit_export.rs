@@ -5,7 +5,7 @@
 
 use saltern_config::AuditDestination;
 use saltern_consensus::space::explain_write_error;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_store::Tables;
 use saltern_wire::io::Disk;
 use std::io::{self, Write};
@@ -26,7 +26,7 @@ const ENTRIES_MAX: usize = 1000;
 const SYSLOG_PRIORITY: u8 = 10 * 8 + 5;
 
 /// Copies the audit log for as long as it is polled. How far it got stands in `data_dir`.
-pub async fn run(destination: AuditDestination, truth: Truth, disk: Arc<dyn Disk>, data_dir: PathBuf) {
+pub async fn run(destination: AuditDestination, consensus: Consensus, disk: Arc<dyn Disk>, data_dir: PathBuf) {
     let cursor = data_dir.join(match destination {
         AuditDestination::File(_) => "audit-file.cursor",
         AuditDestination::Syslog(_) => "audit-syslog.cursor",
@@ -35,7 +35,7 @@ pub async fn run(destination: AuditDestination, truth: Truth, disk: Arc<dyn Disk
     let kept = disk.read(&cursor, 32).ok().flatten().and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
     // In memory too: a data directory without room must not make the same entries leave again and again.
     let sent = Arc::new(AtomicU64::new(kept.unwrap_or(0)));
-    let step = move || copy(&target, truth.tables(), &sent, disk.as_ref(), &cursor);
+    let step = move || copy(&target, consensus.tables(), &sent, disk.as_ref(), &cursor);
     let mut is_away = false;
     while let Ok(copied) = tokio::task::spawn_blocking(step.clone()).await {
         match &copied {

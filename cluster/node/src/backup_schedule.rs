@@ -55,7 +55,7 @@ enum BackupError {
     #[error(transparent)]
     Archive(#[from] ArchiveWriteError),
     #[error("this master cannot confirm that it is current: {0}")]
-    Stale(saltern_consensus::truth::ProposeError),
+    Stale(saltern_consensus::handle::ProposeError),
     #[error("{0}")]
     Ended(std::io::Error),
 }
@@ -137,9 +137,9 @@ impl BackupSchedule {
     }
 
     async fn make(&self, files: &Files, credentials: &Arc<Credentials>) -> Result<Written, BackupError> {
-        files.truth().confirm(CONFIRM_TIMEOUT).await.map_err(BackupError::Stale)?;
+        files.consensus().confirm(CONFIRM_TIMEOUT).await.map_err(BackupError::Stale)?;
         let (files, credentials, plan) = (files.clone(), Arc::clone(credentials), self.plan.clone());
-        let disk_work = files.truth().group().machine().disk_work().clone();
+        let disk_work = files.consensus().group().machine().disk_work().clone();
         disk_work.run(move || make_one(&plan, &files, &credentials)).await.map_err(BackupError::Ended)?
     }
 

@@ -7,7 +7,7 @@
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::truth::{Probed, ProposeRequest, Truth};
+use saltern_consensus::handle::{Probed, ProposeRequest, Consensus};
 use saltern_fileserver::Files;
 use saltern_members::membership::{leads, progress, secrets, sweep};
 use saltern_store::Check;
@@ -42,23 +42,23 @@ const TICK_IDLE_SWEEPS: u32 = 60;
 
 /// Starts the duties.
 pub fn start(
-    truth: &Truth,
+    consensus: &Consensus,
     files: &Files,
     credentials: &Arc<Credentials>,
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) {
-    tasks.spawn(until(stop.clone(), probe_all(truth.clone(), Arc::clone(credentials))));
-    tasks.spawn(until(stop.clone(), tick_all(truth.clone())));
-    tasks.spawn(until(stop.clone(), truth.clone().confirm_all()));
-    tasks.spawn(until(stop.clone(), saltern_consensus::integrity::compare_all(truth.clone())));
-    tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::compact_all(truth.clone())));
-    tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::reclaim_all(truth.clone())));
-    tasks.spawn(until(stop.clone(), saltern_consensus::level::raise_all(truth.clone())));
-    tasks.spawn(until(stop.clone(), saltern_members::regions::duty::lead_all(truth.clone())));
-    tasks.spawn(until(stop.clone(), sweep::run(truth.clone(), files.clone(), Arc::clone(credentials))));
-    tasks.spawn(until(stop.clone(), secrets::keep_current(truth.clone(), Arc::clone(credentials))));
-    tasks.spawn(until(stop.clone(), progress::tell(truth.clone())));
+    tasks.spawn(until(stop.clone(), probe_all(consensus.clone(), Arc::clone(credentials))));
+    tasks.spawn(until(stop.clone(), tick_all(consensus.clone())));
+    tasks.spawn(until(stop.clone(), consensus.clone().confirm_all()));
+    tasks.spawn(until(stop.clone(), saltern_consensus::integrity::compare_all(consensus.clone())));
+    tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::compact_all(consensus.clone())));
+    tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::reclaim_all(consensus.clone())));
+    tasks.spawn(until(stop.clone(), saltern_consensus::level::raise_all(consensus.clone())));
+    tasks.spawn(until(stop.clone(), saltern_members::regions::duty::lead_all(consensus.clone())));
+    tasks.spawn(until(stop.clone(), sweep::run(consensus.clone(), files.clone(), Arc::clone(credentials))));
+    tasks.spawn(until(stop.clone(), secrets::keep_current(consensus.clone(), Arc::clone(credentials))));
+    tasks.spawn(until(stop.clone(), progress::tell(consensus.clone())));
 }
 
 async fn until(stop: CancellationToken, duty: impl Future<Output = ()>) {
@@ -68,37 +68,37 @@ async fn until(stop: CancellationToken, duty: impl Future<Output = ()>) {
     }
 }
 
-async fn probe_all(truth: Truth, credentials: Arc<Credentials>) {
+async fn probe_all(consensus: Consensus, credentials: Arc<Credentials>) {
     let mut round: u32 = 0;
     loop {
-        let group = truth.group().leader_state();
-        let mut others = truth.mesh().listed();
+        let group = consensus.group().leader_state();
+        let mut others = consensus.mesh().listed();
         others.extend(group.voters.iter().chain(&group.learners));
-        others.remove(&truth.id());
-        truth.retain_probes(&others);
-        futures::future::join_all(others.into_iter().map(|id| probe(&truth, &credentials, id))).await;
-        truth.handle_clocks();
+        others.remove(&consensus.id());
+        consensus.retain_probes(&others);
+        futures::future::join_all(others.into_iter().map(|id| probe(&consensus, &credentials, id))).await;
+        consensus.handle_clocks();
         round = round.saturating_add(1);
-        if round < PROBES_FRESH { tokio::time::sleep(PROBE_EVERY_FRESH).await } else { rest(&truth).await }
+        if round < PROBES_FRESH { tokio::time::sleep(PROBE_EVERY_FRESH).await } else { rest(&consensus).await }
     }
 }
 
 /// The pause between two rounds of probes; short while there is a master that is hardly known: it may be waiting for a vote.
-async fn rest(truth: &Truth) {
-    let has_new = || truth.mesh().listed().into_iter().any(|id| id != truth.id() && truth.latencies().is_new(id));
+async fn rest(consensus: &Consensus) {
+    let has_new = || consensus.mesh().listed().into_iter().any(|id| id != consensus.id() && consensus.latencies().is_new(id));
     for _ in 0..PROBE_EVERY.as_millis() / period::IDLE.as_millis() {
         if has_new() {
-            return truth.next_period(PROBE_EVERY_FRESH).await;
+            return consensus.next_period(PROBE_EVERY_FRESH).await;
         }
-        truth.next_period(period::IDLE).await;
+        consensus.next_period(period::IDLE).await;
     }
 }
 
-async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
-    let before = truth.clock().monotonic();
+async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
+    let before = consensus.clock().monotonic();
     // On the connection of heartbeats and votes: it is theirs whose round trip decides, and it stands before an election.
-    let reply = truth.mesh().ask(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
-    let after = truth.clock().monotonic();
+    let reply = consensus.mesh().ask(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
+    let after = consensus.clock().monotonic();
     let probed = match reply {
         Ok(Response::Probe {
             wall_unix_micros,
@@ -115,7 +115,7 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
             lost_share,
             configured: _,
         }) => {
-            truth.signer().handle_lost_share(id, lost_share);
+            consensus.signer().handle_lost_share(id, lost_share);
             let round_trip = after.saturating_sub(before);
             // The answer was given about half a round trip ago.
             let middle = cast::saturating::<i128>((before + round_trip / 2).as_micros());
@@ -136,23 +136,23 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
             }
         }
         Ok(Response::Expelled(master_list)) => {
-            truth.handle_shown(&master_list, credentials);
+            consensus.handle_shown(&master_list, credentials);
             Probed::default()
         }
         _ => Probed::default(),
     };
-    truth.handle_probe(id, probed);
+    consensus.handle_probe(id, probed);
 }
 
 /// Lets time pass: expiry and retention happen when a tick is applied.
-async fn tick_all(truth: Truth) {
+async fn tick_all(consensus: Consensus) {
     let mut sweep: u32 = 0;
     loop {
-        truth.next_period(TICK_OPEN).await;
+        consensus.next_period(TICK_OPEN).await;
         sweep = sweep.wrapping_add(1);
-        let due = truth.tables().needs_ticks() || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
-        if leads(&truth) && (due || is_overdue(&truth)) {
-            if let Err(error) = truth.propose(ProposeRequest::control(Command::Tick)).await {
+        let due = consensus.tables().needs_ticks() || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
+        if leads(&consensus) && (due || is_overdue(&consensus)) {
+            if let Err(error) = consensus.propose(ProposeRequest::control(Command::Tick)).await {
                 tracing::debug!(%error, "a tick was not committed; the next one will do");
             }
         }
@@ -160,8 +160,8 @@ async fn tick_all(truth: Truth) {
 }
 
 /// Whether something should have ended by now: more was due than one tick ends.
-fn is_overdue(truth: &Truth) -> bool {
+fn is_overdue(consensus: &Consensus) -> bool {
     // Corrupt rows end this master elsewhere.
-    let due = truth.tables().next_due().ok().flatten();
-    due.is_some_and(|due| due.plus(OVERDUE) <= truth.now())
+    let due = consensus.tables().next_due().ok().flatten();
+    due.is_some_and(|due| due.plus(OVERDUE) <= consensus.now())
 }

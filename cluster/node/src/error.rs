@@ -1,7 +1,7 @@
 //! Why a master does not start, or cannot go on.
 
 use saltern_consensus::raft::GroupError;
-use saltern_consensus::truth::ProposeError;
+use saltern_consensus::handle::ProposeError;
 use saltern_store::StoreError;
 use saltern_wire::io::TransportError;
 

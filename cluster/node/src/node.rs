@@ -19,7 +19,7 @@ use saltern_consensus::raft::machine::{DiskWork, Machine};
 use saltern_consensus::raft::{Group, GroupConfig};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::space::{Space, Watched};
-use saltern_consensus::truth::{Expelled, ProposeError, ProposeRequest, Truth};
+use saltern_consensus::handle::{Expelled, ProposeError, ProposeRequest, Consensus};
 use saltern_delivery::presence::{Presence, PresenceOverMesh};
 use saltern_delivery::sessions::{Parts, Sessions, SharedPublisher, promote};
 use saltern_delivery::submit::Jobs;
@@ -117,7 +117,7 @@ pub struct Edges {
 /// A running master. Stop it with [`Node::stop`]; dropping it leaves its tasks to the runtime.
 pub struct Node {
     /// The replicated truth.
-    pub truth: Truth,
+    pub consensus: Consensus,
     /// Revisions of files and pillar.
     pub files: Files,
     /// The pillars of minions.
@@ -158,7 +158,7 @@ impl Node {
         let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
         let (group, service, mesh, health) = within(edges.group_on.as_ref(), starting).await?;
         let Edges { io, repositories, sessions_on, connections_max, .. } = edges;
-        let truth = Truth::new(
+        let consensus = Consensus::new(
             credentials.master,
             Arc::clone(&credentials.shares),
             group.clone(),
@@ -167,36 +167,36 @@ impl Node {
             Arc::clone(&io.entropy),
             config.level,
         );
-        let replica: Arc<dyn Replica> = Arc::new(truth.clone());
+        let replica: Arc<dyn Replica> = Arc::new(consensus.clone());
         let presence = Presence::new(Arc::clone(&replica), io.clone());
         credentials.keep_in(&io.disk, &config.data_dir);
-        let files = Files::start(&truth, &repositories, &config.data_dir, &tasks, &stop);
+        let files = Files::start(&consensus, &repositories, &config.data_dir, &tasks, &stop);
         let pillar = Pillars::new(config.pillar.clone(), files.clone(), Arc::clone(&credentials.ring), io.clone());
-        service.complete(truth.clone(), files.clone(), pillar.clone(), presence.clone(), Arc::clone(&credentials));
+        service.complete(consensus.clone(), files.clone(), pillar.clone(), presence.clone(), Arc::clone(&credentials));
         let keeping = MasterListFile { disk: Arc::clone(&io.disk), dir: config.data_dir.clone() };
         let following =
-            follow_master_list(truth.clone(), Arc::clone(&service), Arc::clone(&credentials), keeping, stop.clone());
+            follow_master_list(consensus.clone(), Arc::clone(&service), Arc::clone(&credentials), keeping, stop.clone());
         tasks.spawn(following);
-        tasks.spawn(watch_core(truth.clone(), stop.clone()));
-        tasks.spawn(truth.clone().follow_contact(stop.clone()));
-        duties::start(&truth, &files, &credentials, &tasks, &stop);
+        tasks.spawn(watch_core(consensus.clone(), stop.clone()));
+        tasks.spawn(consensus.clone().follow_contact(stop.clone()));
+        duties::start(&consensus, &files, &credentials, &tasks, &stop);
         if let Some(drill) = config.drill.clone() {
             tasks.spawn(drill.follow(stop.clone()));
         }
         if let Some(bootstrap) = bootstrap {
-            bootstrap_cluster(&truth, &credentials.endpoints.mesh, bootstrap).await?;
+            bootstrap_cluster(&consensus, &credentials.endpoints.mesh, bootstrap).await?;
         }
-        carried_on(&truth, &credentials).await?;
+        carried_on(&consensus, &credentials).await?;
         if let Some(drill) = config.drill.clone() {
-            let (truth, presence) = (truth.clone(), presence.clone());
-            tasks.spawn(undo::follow(drill, Cleanup { truth, presence, files: files.clone() }, stop.clone()));
+            let (consensus, presence) = (consensus.clone(), presence.clone());
+            tasks.spawn(undo::follow(drill, Cleanup { consensus, presence, files: files.clone() }, stop.clone()));
         }
 
         presence.start(Arc::new(PresenceOverMesh(Arc::clone(&mesh))), &tasks, stop.clone());
         let inbox = inbox::Inbox::start(
             Arc::clone(&replica),
             Arc::clone(&io.clock),
-            Arc::clone(truth.rejections()),
+            Arc::clone(consensus.rejections()),
             &tasks,
             &stop,
         );
@@ -207,7 +207,7 @@ impl Node {
         let listener = within(sessions_on.as_ref(), io.transport.listen(&config.bind.session)).await?;
         let applier = Applier::new(config.configured_settings.clone(), Arc::clone(&io.disk), &config.data_dir);
         let listener = applier.guard(listener);
-        tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(truth.clone())));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(consensus.clone())));
         let parts = Parts {
             replica: Arc::clone(&replica),
             io: io.clone(),
@@ -221,7 +221,7 @@ impl Node {
             inbox,
             pillar: Some(pillar.clone()),
             file_server: Some(FileServer::new(files.clone(), &credentials.name, &config.data_dir, &tasks, &stop)),
-            rejections: Arc::clone(truth.rejections()),
+            rejections: Arc::clone(consensus.rejections()),
             connections_max,
         };
         let sessions = {
@@ -232,14 +232,14 @@ impl Node {
             sessions
         };
         service.open(sessions.clone());
-        tasks.spawn(drain::follow(truth.clone(), sessions.clone(), stop.clone()));
-        tasks.spawn(promote::follow(truth.clone(), sessions.clone(), stop.clone()));
+        tasks.spawn(drain::follow(consensus.clone(), sessions.clone(), stop.clone()));
+        tasks.spawn(promote::follow(consensus.clone(), sessions.clone(), stop.clone()));
         let jobs = Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
         sessions.submit_through(Arc::clone(&jobs));
-        let watch = Watch::new(replica, presence.clone(), Arc::clone(truth.rejections()));
+        let watch = Watch::new(replica, presence.clone(), Arc::clone(consensus.rejections()));
         tracing::info!(master = %credentials.master, name = credentials.name, "this master is running");
         Ok(Self {
-            truth,
+            consensus,
             files,
             pillar,
             presence,
@@ -262,7 +262,7 @@ impl Node {
     /// Ends when this master can no longer run, with the reason: its data turned out to be corrupt, a write failed, or its
     /// Raft core stopped. The first two make the core stop as well and say more.
     pub async fn failed(&self) -> NodeError {
-        let mut leader_changes = self.truth.group().leader_changes();
+        let mut leader_changes = self.consensus.group().leader_changes();
         loop {
             if let Some(cause) = self.health.cause() {
                 return NodeError::Corrupt(cause);
@@ -273,15 +273,15 @@ impl Node {
             if let Some(cause) = self.health.failure() {
                 return NodeError::Disk(cause);
             }
-            if let Some(cause) = self.truth.group().stopped() {
+            if let Some(cause) = self.consensus.group().stopped() {
                 return NodeError::Core(cause);
             }
-            if let Some(Expelled { generation, version }) = self.truth.expelled() {
+            if let Some(Expelled { generation, version }) = self.consensus.expelled() {
                 return NodeError::Removed(removed_words(&self.credentials, generation, version));
             }
             tokio::select! {
                 Ok(()) = leader_changes.changed() => {}
-                () = self.truth.next_period(FAILURE_WATCH_EVERY) => {}
+                () = self.consensus.next_period(FAILURE_WATCH_EVERY) => {}
             }
         }
     }
@@ -292,14 +292,14 @@ impl Node {
         request: &MemberRequest,
         name: RequestId,
     ) -> Result<MemberAnswer, saltern_wire::api::ApiError> {
-        MemberAdmin { truth: &self.truth, files: &self.files, presence: &self.presence, actor: None }
+        MemberAdmin { consensus: &self.consensus, files: &self.files, presence: &self.presence, actor: None }
             .change(request, name)
             .await
     }
 
     /// Has another master lead, as the API does for an operator who does not say which.
     pub async fn hand_over(&self) -> Result<TransferAnswer, saltern_wire::api::ApiError> {
-        MemberAdmin { truth: &self.truth, files: &self.files, presence: &self.presence, actor: None }
+        MemberAdmin { consensus: &self.consensus, files: &self.files, presence: &self.presence, actor: None }
             .transfer(&TransferRequest { to: None, dry_run: false })
             .await
     }
@@ -311,7 +311,7 @@ impl Node {
 
     /// Makes ready to end: another master leads, the minions are elsewhere, and every pending write has an answer. Bounded.
     pub async fn leave(&self) {
-        drain::leave(&self.truth, &self.sessions).await;
+        drain::leave(&self.consensus, &self.sessions).await;
     }
 
     /// The data directory.
@@ -332,7 +332,7 @@ impl Node {
     /// Stops everything, last started first.
     pub async fn stop(self) {
         self.stop.cancel();
-        self.truth.group().stop().await;
+        self.consensus.group().stop().await;
         self.core_stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(STOP_TIMEOUT, self.tasks.wait()).await.is_err() {
@@ -423,13 +423,13 @@ fn newest_master_list(held: Option<Signed<MasterList>>, credentials: &Credential
 }
 
 /// Makes this master the first of its cluster and commits the bootstrap command. Both are harmless to repeat.
-async fn bootstrap_cluster(truth: &Truth, mesh: &Address, bootstrap: Proposal) -> Result<(), StartError> {
-    if truth.tables().cluster().is_some() {
+async fn bootstrap_cluster(consensus: &Consensus, mesh: &Address, bootstrap: Proposal) -> Result<(), StartError> {
+    if consensus.tables().cluster().is_some() {
         return Ok(());
     }
-    truth.group().bootstrap(truth.id(), mesh).await?;
+    consensus.group().bootstrap(consensus.id(), mesh).await?;
     let request = bootstrap.request.unwrap_or(RequestId::from_bytes([0; 16]));
-    let propose = truth.propose(ProposeRequest::control(bootstrap.command).with_id(request));
+    let propose = consensus.propose(ProposeRequest::control(bootstrap.command).with_id(request));
     let committed = match tokio::time::timeout(FOUND_TIMEOUT, propose).await {
         Ok(committed) => committed.map_err(StartError::Found)?,
         Err(_) => return Err(StartError::Found(ProposeError::Unknown)),
@@ -439,16 +439,16 @@ async fn bootstrap_cluster(truth: &Truth, mesh: &Address, bootstrap: Proposal) -
 
 /// A master that carries a truth on alone (after a restore or a recovery) serves no client before its log has said so: until then
 /// jobs that are to be cancelled are open, and the master list is that of masters that are to be fenced.
-async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), StartError> {
+async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<(), StartError> {
     let Ok(given) = credentials.master_list.verify(&credentials.ca) else { return Ok(()) };
     if !new_cluster::is_alone(&given, credentials.master) {
         return Ok(());
     }
     let reached = || {
-        let held = truth.tables().master_list().and_then(|signed| signed.peek().ok());
+        let held = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
         held.is_some_and(|held| !given.replaces(&held))
     };
-    let mut applied = truth.applied();
+    let mut applied = consensus.applied();
     while !reached() {
         // It elects itself and applies what it held, however long that takes; only standing still is a failure.
         let moved = tokio::time::timeout(FOUND_TIMEOUT, applied.changed()).await;
@@ -466,10 +466,10 @@ struct MasterListFile {
 }
 
 impl MasterListFile {
-    async fn keep(&self, truth: &Truth, master_list: Signed<MasterList>) {
+    async fn keep(&self, consensus: &Consensus, master_list: Signed<MasterList>) {
         let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
         let keep = move || Credentials::keep_master_list(&*disk, &dir, &master_list);
-        let kept = truth.group().machine().disk_work().run(keep).await.and_then(|kept| kept);
+        let kept = consensus.group().machine().disk_work().run(keep).await.and_then(|kept| kept);
         if let Err(error) = kept {
             tracing::warn!(%error, "the newest master list is not kept beside the credentials");
         }
@@ -480,26 +480,26 @@ impl MasterListFile {
 /// start was applied before this task subscribed, so the table is read first. An older master list than the known one is passed
 /// over: a master that replays a long log must go on speaking to the masters that send it.
 async fn follow_master_list(
-    truth: Truth,
+    consensus: Consensus,
     service: Arc<MasterService>,
     credentials: Arc<Credentials>,
     keeping: MasterListFile,
     stop: CancellationToken,
 ) {
     let concerns = |effect: &Effect| matches!(effect, Effect::MasterList { .. } | Effect::Replaced);
-    let mut effects = truth.group().machine().filtered_effects(concerns, 16);
+    let mut effects = consensus.group().machine().filtered_effects(concerns, 16);
     let mut known: Option<MasterList> = None;
-    let mut newest = truth.tables().master_list();
+    let mut newest = consensus.tables().master_list();
     loop {
         let signed = newest.take();
         match newest_master_list(signed.clone(), &credentials) {
             Ok(master_list) if known.as_ref().is_none_or(|known| master_list.replaces(known)) => {
                 service.admit(master_list.masters.iter().map(|master| master.id).collect());
-                truth.mesh().learn(&master_list);
-                truth.handle_master_list(&master_list);
+                consensus.mesh().learn(&master_list);
+                consensus.handle_master_list(&master_list);
                 // The one at hand is the one that was kept before, unless the truth's is the newer one.
                 if let Some(signed) = signed.filter(|signed| signed.peek().is_ok_and(|held| held == master_list)) {
-                    keeping.keep(&truth, signed).await;
+                    keeping.keep(&consensus, signed).await;
                 }
                 known = Some(master_list);
             }
@@ -514,10 +514,10 @@ async fn follow_master_list(
             newest = match entry {
                 Ok(entry) => entry.effects.iter().rev().find_map(|effect| match effect {
                     Effect::MasterList { master_list } => Some(master_list.clone()),
-                    Effect::Replaced => truth.tables().master_list(),
+                    Effect::Replaced => consensus.tables().master_list(),
                     _ => None,
                 }),
-                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => truth.tables().master_list(),
+                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => consensus.tables().master_list(),
                 Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
             };
         }

@@ -8,7 +8,7 @@ use saltern_consensus::mesh::server::{MeshService, Unfit};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::ring::Hidden;
 use saltern_consensus::raft::service::RaftService;
-use saltern_consensus::truth::{Lane, RefusedJoiner, Truth};
+use saltern_consensus::handle::{Lane, RefusedJoiner, Consensus};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Files;
@@ -39,7 +39,7 @@ pub struct MasterService {
 
 /// What stands on the mesh, and answers most of what comes over it.
 struct Above {
-    truth: Truth,
+    consensus: Consensus,
     files: Files,
     pillar: Pillars,
     presence: Presence,
@@ -55,14 +55,14 @@ impl MasterService {
     /// Serves everything from now on.
     pub fn complete(
         &self,
-        truth: Truth,
+        consensus: Consensus,
         files: Files,
         pillar: Pillars,
         presence: Presence,
         credentials: Arc<Credentials>,
     ) {
         // A second completion would be the same truth: there is one a process.
-        let _ = self.above.set(Above { truth, files, pillar, presence, credentials });
+        let _ = self.above.set(Above { consensus, files, pillar, presence, credentials });
     }
 
     /// Minions may attach from now on.
@@ -98,13 +98,13 @@ fn is_never_forwarded(command: &Command) -> bool {
 }
 
 /// Refuses such a command and notes it in the audit log. Its sender has just lost leadership, or is hostile.
-async fn refuse_forwarded(truth: &Truth, from: MasterId, command: &Command) -> Response {
-    let (action, target) = truth.tables().describe(command);
+async fn refuse_forwarded(consensus: &Consensus, from: MasterId, command: &Command) -> Response {
+    let (action, target) = consensus.tables().describe(command);
     let cause = format!("the leader takes {action} from no other master: if master {from} goes on asking, remove it");
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
-    truth.note_denied(actor, action, target, cause.clone()).await;
+    consensus.note_denied(actor, action, target, cause.clone()).await;
     let applied = Err(CommandError::Denied(cause));
-    Response::Proposed(Ok(Proposed { revision: truth.revision(), time: truth.tables().time(), applied }))
+    Response::Proposed(Ok(Proposed { revision: consensus.revision(), time: consensus.tables().time(), applied }))
 }
 
 #[async_trait::async_trait]
@@ -115,7 +115,7 @@ impl MeshService for MasterService {
 
     fn hears_out(&self, master: MasterId) -> bool {
         let Some(above) = self.above.get() else { return false };
-        let masters = above.truth.tables().masters().unwrap_or_default();
+        let masters = above.consensus.tables().masters().unwrap_or_default();
         // Its successor may have missed the answer; once that one serves, the old key is refused.
         let joining = Some(MasterState::Joining);
         masters.iter().any(|joined| joined.replaces == Some(master) && joined.state == joining)
@@ -132,56 +132,56 @@ impl MeshService for MasterService {
         if let Request::Raft(call) = request {
             return self.raft.answer(from, call).await;
         }
-        let Some(Above { truth, files, pillar, presence, credentials }) = self.above.get() else {
+        let Some(Above { consensus, files, pillar, presence, credentials }) = self.above.get() else {
             return Response::Failed("this master is starting".into());
         };
         match request {
             Request::Raft(call) => self.raft.answer(from, call).await,
             Request::Propose { mut proposal, bulk, deadline_ms } => {
                 if is_never_forwarded(&proposal.command) {
-                    return refuse_forwarded(truth, from, &proposal.command).await;
+                    return refuse_forwarded(consensus, from, &proposal.command).await;
                 }
                 // The audit log names the master that the connection proved.
                 proposal.by = from;
                 let lane = if bulk { Lane::Bulk } else { Lane::Control };
                 let within = Duration::from_millis(deadline_ms);
-                Response::Proposed(truth.propose_here(*proposal, lane, within).await)
+                Response::Proposed(consensus.propose_here(*proposal, lane, within).await)
             }
-            Request::ReadIndex => Response::ReadIndex(truth.read_index_here().await),
+            Request::ReadIndex => Response::ReadIndex(consensus.read_index_here().await),
             Request::Probe => Response::Probe {
-                wall_unix_micros: truth.clock().wall_unix_micros(),
-                sessions: presence.sessions_of(truth.id()).unwrap_or(0),
+                wall_unix_micros: consensus.clock().wall_unix_micros(),
+                sessions: presence.sessions_of(consensus.id()).unwrap_or(0),
                 version: env!("CARGO_PKG_VERSION").into(),
-                applied: truth.revision(),
-                time: truth.group().leading().is_self.then(|| truth.now()),
-                room: Some(Box::new(truth.space().room())),
-                level: truth.level(),
-                checks: truth.own_checks(),
-                latencies: truth.latencies().own(),
-                runs: truth.profile(),
-                secret: truth.own_secret(),
-                lost_share: truth.signer().lost_share(truth.id()),
+                applied: consensus.revision(),
+                time: consensus.group().leading().is_self.then(|| consensus.now()),
+                room: Some(Box::new(consensus.space().room())),
+                level: consensus.level(),
+                checks: consensus.own_checks(),
+                latencies: consensus.latencies().own(),
+                runs: consensus.profile(),
+                secret: consensus.own_secret(),
+                lost_share: consensus.signer().lost_share(consensus.id()),
                 configured: self.configured.clone(),
             },
             Request::Presence(update) => Response::Presence(presence.handle_update(from, update)),
             Request::Quarantined(cause) => {
-                truth.quarantines().handle_told(from, cause, truth.clock().monotonic());
+                consensus.quarantines().handle_told(from, cause, consensus.clock().monotonic());
                 Response::Done
             }
             Request::Rejoin(request) => {
-                let granted = match grant::examine_rejoin(truth, from, &request) {
-                    Ok(applicant) => grant::issue(truth, credentials, &applicant, None).await,
+                let granted = match grant::examine_rejoin(consensus, from, &request) {
+                    Ok(applicant) => grant::issue(consensus, credentials, &applicant, None).await,
                     Err(refusal) => {
-                        truth.note_refused_joiner(RefusedJoiner::Master(from), &request.joiner.name, &refusal).await;
+                        consensus.note_refused_joiner(RefusedJoiner::Master(from), &request.joiner.name, &refusal).await;
                         Err(refusal)
                     }
                 };
                 Response::Rejoined(granted.map(|(grant, _)| Granted(Box::new(grant))))
             }
-            Request::Known { master } => Response::Known(wiped::known(truth, master).await),
-            Request::HandOver { to } => Response::HandingOver(change::hand_over_here(truth, to).await),
+            Request::Known { master } => Response::Known(wiped::known(consensus, master).await),
+            Request::HandOver { to } => Response::HandingOver(change::hand_over_here(consensus, to).await),
             Request::KeepSecret { epoch, secret } => {
-                or_failed(secrets::accept(truth, credentials, from, epoch, &secret.0).await, |()| Response::Done)
+                or_failed(secrets::accept(consensus, credentials, from, epoch, &secret.0).await, |()| Response::Done)
             }
             Request::Dispatch { minions, to } => match self.sessions.get() {
                 Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
@@ -189,29 +189,29 @@ impl MeshService for MasterService {
             },
             Request::Files(request) => or_failed(files.answer(from, request).await, Response::Files),
             Request::PillarSettings => Response::PillarSettings(pillar.settings_digest()),
-            Request::StateSecret => or_failed(secrets::give(truth, credentials, from).await, Response::StateSecret),
-            Request::BeginSignature => or_failed(signing::begin_here(truth, from), Response::SignatureBegun),
+            Request::StateSecret => or_failed(secrets::give(consensus, credentials, from).await, Response::StateSecret),
+            Request::BeginSignature => or_failed(signing::begin_here(consensus, from), Response::SignatureBegun),
             Request::FinishSignature(finish) => {
-                or_failed(signing::finish_here(truth, from, &finish).await, Response::SignaturePart)
+                or_failed(signing::finish_here(consensus, from, &finish).await, Response::SignaturePart)
             }
             Request::CommitToSharing { from: in_force, sharing: next } => {
-                or_failed(sharing::commit_here(truth, in_force, &next).await, Response::DealerCommitment)
+                or_failed(sharing::commit_here(consensus, in_force, &next).await, Response::DealerCommitment)
             }
-            Request::FormShare { number } => match sharing::form_here(truth, number).await {
+            Request::FormShare { number } => match sharing::form_here(consensus, number).await {
                 Ok(public) => Response::ShareFormed(public),
                 Err(sharing::FormError::Dealers(faults)) => Response::DealersFailed(faults),
                 Err(sharing::FormError::Holder(cause)) => Response::Failed(cause),
             },
             Request::DealPart { number } => {
-                let part = sharing::deal_here(truth, from, number).await;
+                let part = sharing::deal_here(consensus, from, number).await;
                 or_failed(part, |part| Response::Part(Hidden(part.to_bytes())))
             }
         }
     }
 
     fn expelled(&self, from: MasterId) -> Option<Response> {
-        let Above { truth, .. } = self.above.get()?;
-        let signed = truth.tables().master_list()?;
+        let Above { consensus, .. } = self.above.get()?;
+        let signed = consensus.tables().master_list()?;
         // One that this master has not heard of yet may be new.
         let named = signed.peek().ok()?.master(from).is_some();
         (!named && !self.raft.is_member(from)).then(|| Response::Expelled(Box::new(signed)))
@@ -222,8 +222,8 @@ impl MeshService for MasterService {
     }
 
     fn note_expired(&self) {
-        if let Some(Above { truth, .. }) = self.above.get() {
-            truth.rejections().expire(Queue::Mesh);
+        if let Some(Above { consensus, .. }) = self.above.get() {
+            consensus.rejections().expire(Queue::Mesh);
         }
     }
 
@@ -232,8 +232,8 @@ impl MeshService for MasterService {
             Unfit::Stranger => Reason::MeshStranger,
             Unfit::Malformed => Reason::MeshMalformed,
         };
-        if let Some(Above { truth, .. }) = self.above.get() {
-            truth.rejections().refuse_of(reason, &format!("master {from}"));
+        if let Some(Above { consensus, .. }) = self.above.get() {
+            consensus.rejections().refuse_of(reason, &format!("master {from}"));
         }
     }
 }

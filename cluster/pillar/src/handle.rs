@@ -122,7 +122,7 @@ impl Pillars {
         let master = Arc::clone(&self.master);
         let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
         let look_up = move || Rendering::prepare(&master, order, Turn::new(lookup))?.look_up(Some(asked));
-        self.master.files.truth().group().machine().disk_work().run(look_up).await.map_err(later)?
+        self.master.files.consensus().group().machine().disk_work().run(look_up).await.map_err(later)?
     }
 
     /// Runs `work` on a thread of its own, when its turn has come, unless the caller has left by then.
@@ -147,7 +147,7 @@ impl Pillars {
         order: Order,
         work: impl FnOnce(Rendering) -> Result<T, Unrendered> + Send + 'static,
     ) -> Result<T, Unrendered> {
-        if self.master.files.truth().group().machine().disk_work().runtime().is_none() {
+        if self.master.files.consensus().group().machine().disk_work().runtime().is_none() {
             // The simulation, whose clocks belong to its one thread.
             return work(Rendering::prepare(&self.master, order, Turn::new(None))?);
         }

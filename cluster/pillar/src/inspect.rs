@@ -143,7 +143,7 @@ impl Pillars {
             others.retain(|environment| !base.lines().any(|line| line.starts_with(&format!("{environment}:"))));
             Some(others)
         };
-        self.master.files.truth().group().machine().disk_work().run(look).await.ok().flatten().unwrap_or_default()
+        self.master.files.consensus().group().machine().disk_work().run(look).await.ok().flatten().unwrap_or_default()
     }
 
     fn has_pillar(&self, minion: &MinionId) -> bool {
@@ -218,13 +218,13 @@ impl Pillars {
 
     /// The masters that answer, and have other settings than this one.
     async fn differing(&self) -> Vec<String> {
-        let (truth, own) = (self.master.files.truth(), &self.master.config.digest());
+        let (consensus, own) = (self.master.files.consensus(), &self.master.config.digest());
         // It comes from the truth, which has checked it.
-        let master_list = truth.tables().master_list().and_then(|signed| signed.peek().ok());
+        let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
         let mut others = master_list.map(|master_list| master_list.masters).unwrap_or_default();
-        others.retain(|master| master.id != truth.id());
+        others.retain(|master| master.id != consensus.id());
         let asked = others.into_iter().map(|master| async move {
-            let answer = truth.mesh().ask(master.id, Channel::Work, &Request::PillarSettings, ASK_WITHIN).await;
+            let answer = consensus.mesh().ask(master.id, Channel::Work, &Request::PillarSettings, ASK_WITHIN).await;
             matches!(answer, Ok(Response::PillarSettings(digest)) if digest != *own).then_some(master.name)
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()

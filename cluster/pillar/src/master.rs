@@ -63,7 +63,7 @@ impl Master {
     }
 
     pub(crate) fn tables(&self) -> &Tables {
-        self.files.truth().tables()
+        self.files.consensus().tables()
     }
 
     /// The files at these revisions.

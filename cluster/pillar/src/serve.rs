@@ -178,7 +178,7 @@ impl Pillars {
     }
 
     async fn catch_up(&self) -> Result<(), Unrendered> {
-        let confirmed = self.master.files.truth().confirm(CATCH_UP_WITHIN).await;
+        let confirmed = self.master.files.consensus().confirm(CATCH_UP_WITHIN).await;
         confirmed.map(drop).map_err(|error| Unrendered::Later(error.to_string()))
     }
 }

@@ -51,7 +51,7 @@ pub struct Browser<'a> {
 impl Browser<'_> {
     /// Its usable revisions, newest first.
     pub fn log(&self) -> Result<Vec<FileRevision>, ApiError> {
-        let record = self.sources.truth().tables().environment(self.tree, &self.environment);
+        let record = self.sources.consensus().tables().environment(self.tree, &self.environment);
         Ok(record.ok_or_else(|| no_environment(self.tree, &self.environment))?.revisions().cloned().collect())
     }
 

@@ -90,7 +90,7 @@ impl Followers {
         }
 
         let mut problems: Vec<String> = failures.into_iter().map(|failure| failure.message).collect();
-        for unwatched in self.unwatched_roots(&self.sources.truth().reachable()) {
+        for unwatched in self.unwatched_roots(&self.sources.consensus().reachable()) {
             problems.push(format!("{unwatched}; {}", unwatched.remedy()));
         }
         problems
@@ -98,13 +98,13 @@ impl Followers {
 
     /// Returns the watched directories whose master is not among the `reachable` ones.
     pub fn unwatched_roots(&self, reachable: &BTreeSet<MasterId>) -> Vec<UnwatchedRoots> {
-        UnwatchedRoots::find(self.sources.truth(), reachable)
+        UnwatchedRoots::find(self.sources.consensus(), reachable)
     }
 
     async fn watch(self: Arc<Self>, index: usize) {
         loop {
             let mut watched = self.watched[index].lock().await;
-            if self.sources.truth().quorum().fresh {
+            if self.sources.consensus().quorum().fresh {
                 self.update_dirs(&mut watched).await;
             }
             let pause = watched.pause();
@@ -115,19 +115,19 @@ impl Followers {
 
     /// The leader asks by interval. So does another master while its last round failed, or that report would stay for ever.
     async fn poll(self: Arc<Self>) {
-        let truth = self.sources.truth();
+        let consensus = self.sources.consensus();
         let mut due = Duration::ZERO;
         loop {
             let is_asked = tokio::time::timeout(LOOK_EVERY, self.webhook.notified()).await.is_ok();
-            let is_its_duty = truth.quorum().leader == Some(truth.id()) || self.remotes_failed().await;
-            if is_asked || (is_its_duty && truth.clock().monotonic() >= due) {
+            let is_its_duty = consensus.quorum().leader == Some(consensus.id()) || self.remotes_failed().await;
+            if is_asked || (is_its_duty && consensus.clock().monotonic() >= due) {
                 let failures = self.update_remotes().await;
                 let will_pass = |failure: &ApiError| {
                     matches!(failure.code, ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Conflict)
                 };
                 let pause =
                     if failures.iter().any(will_pass) { LOOK_EVERY } else { self.sources.config.update_interval };
-                due = truth.clock().monotonic().saturating_add(pause);
+                due = consensus.clock().monotonic().saturating_add(pause);
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         }
@@ -160,7 +160,7 @@ impl Followers {
     /// Reports sources that this master should follow and has no key for. It looks at its start and after each election.
     async fn report_orphans(self: Arc<Self>) {
         let report = |tree| self.report(tree, "configuration", self.orphans(tree)).len();
-        let mut elections = self.sources.truth().group().leader_changes();
+        let mut elections = self.sources.consensus().group().leader_changes();
         loop {
             if TreeKind::ALL.map(report) != [0, 0] {
                 tokio::time::sleep(ORPHANS_EVERY).await;
@@ -172,7 +172,7 @@ impl Followers {
 
     fn orphans(&self, tree: TreeKind) -> Vec<ApiError> {
         let (config, mut orphans) = (&self.sources.config, Vec::new());
-        for record in self.sources.truth().tables().environments().iter().filter(|record| record.tree == tree) {
+        for record in self.sources.consensus().tables().environments().iter().filter(|record| record.tree == tree) {
             let has_no_key = |source: &&Source| match source.kind {
                 SourceKind::Roots => {
                     source.master.as_ref() == Some(&self.master) && !config.roots(tree).contains_key(&record.name)

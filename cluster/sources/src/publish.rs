@@ -4,7 +4,7 @@ use crate::accounts::Accounts;
 use crate::check::{Candidate, FINDINGS_MAX};
 use crate::turns::{Turn, Turns};
 use saltern_config::sources::SourcesConfig;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
@@ -145,7 +145,7 @@ impl Sources {
             unchecked: self.config.sls_check_ignore.clone(),
             is_confidential: tree == TreeKind::Pillar && actor.is_none(),
             pillars: self.pillars.clone(),
-            clock: Arc::clone(self.truth().clock()),
+            clock: Arc::clone(self.consensus().clock()),
         };
         let built = self.walk(tree, actor.as_ref(), move |repository| candidate.build(repository)).await?;
         let (commit, warnings) = self.with(tree, move |repository| built.check_content(&**repository)).await?;
@@ -164,7 +164,7 @@ impl Sources {
 
     /// Whether a majority of the voters still holds `commit`: disks get lost.
     async fn is_on_majority(&self, tree: TreeKind, commit: ObjectId) -> bool {
-        let (survey, voters) = (self.files.survey().await, self.truth().group().leader_state().voters);
+        let (survey, voters) = (self.files.survey().await, self.consensus().group().leader_state().voters);
         voters.iter().filter(|voter| survey.holds(**voter, tree, commit) == Some(true)).count() > voters.len() / 2
     }
 
@@ -191,7 +191,7 @@ impl Sources {
     ) -> Result<(), ApiError> {
         let Err(denied) = pusher.grant.may_push(&pusher.actor.name, tree, environment, force) else { return Ok(()) };
         let (action, target) = (if force { "files.force-push" } else { "files.push" }, format!("{tree}/{environment}"));
-        self.truth().note_denied(pusher.actor.clone(), action.into(), target, denied.to_string()).await;
+        self.consensus().note_denied(pusher.actor.clone(), action.into(), target, denied.to_string()).await;
         Err(ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }
 
@@ -206,7 +206,7 @@ impl Sources {
         }
         let who = &reader.actor.name;
         let message = format!("{who} may not read the tree {tree}: ask an admin for a token with --push {tree}/base");
-        self.truth().note_denied(reader.actor.clone(), "files.read".into(), tree.to_string(), message.clone()).await;
+        self.consensus().note_denied(reader.actor.clone(), "files.read".into(), tree.to_string(), message.clone()).await;
         Err(ApiError::new(ApiErrorCode::Forbidden, message))
     }
 
@@ -227,18 +227,18 @@ impl Sources {
         self.with(tree, move |repository| work(repository).inspect(|_| drop(turn))).await
     }
 
-    pub(crate) fn truth(&self) -> &Truth {
-        self.files.truth()
+    pub(crate) fn consensus(&self) -> &Consensus {
+        self.files.consensus()
     }
 
     /// Returns once this master has applied all that was committed.
     pub(crate) async fn confirm(&self) -> Result<(), ApiError> {
-        self.truth().confirm(CONFIRM_WITHIN).await?;
+        self.consensus().confirm(CONFIRM_WITHIN).await?;
         Ok(())
     }
 
     pub(crate) fn current(&self, tree: TreeKind, environment: &Environment) -> Option<FileRevision> {
-        self.truth().tables().environment(tree, environment).map(|record| record.current)
+        self.consensus().tables().environment(tree, environment).map(|record| record.current)
     }
 
     pub(crate) fn of_kind(&self, tree: TreeKind, environment: &Environment, kind: SourceKind) -> Vec<Source> {
@@ -251,7 +251,7 @@ impl Sources {
         let current = self.current(tree, environment).filter(|_| self.files.figures(tree).lacking > 0);
         let Some(current) = current else { return false };
         let survey = self.files.survey().await;
-        self.truth().reachable().iter().all(|master| survey.holds(*master, tree, current.commit) == Some(false))
+        self.consensus().reachable().iter().all(|master| survey.holds(*master, tree, current.commit) == Some(false))
     }
 
     pub(crate) async fn with<T: Send + 'static>(

@@ -5,7 +5,7 @@
 
 use crate::publish::{Change, Sources, blocking, invalid};
 use crate::spool::Room;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_repository::dir::{Directory, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
 use saltern_wire::MasterId;
@@ -67,7 +67,7 @@ impl Watched {
         let seen = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
         self.require_own(sources, &seen)?;
         let scans = self.scan(sources).await?;
-        let now = sources.truth().clock().monotonic();
+        let now = sources.consensus().clock().monotonic();
         if let Some(last) = self.last.as_ref().filter(|last| last.scans == scans) {
             match &last.outcome {
                 Ok(published) if *published == seen && !sources.is_lost(self.tree, &self.environment).await => {
@@ -89,7 +89,7 @@ impl Watched {
     /// Fails if another master watches this environment. This master takes over from one that has left the cluster.
     fn require_own(&self, sources: &Sources, seen: &[Source]) -> Result<(), ApiError> {
         let mut watchers = seen.iter().filter_map(|source| source.master.as_ref());
-        let other = watchers.find(|name| **name != self.master && member_id(sources.truth(), name).is_some());
+        let other = watchers.find(|name| **name != self.master && member_id(sources.consensus(), name).is_some());
         let Some(other) = other else { return Ok(()) };
         Err(invalid(format!(
             "the master {other} watches this environment: remove the key here; or remove it there, and run `{}`",
@@ -109,7 +109,7 @@ impl Watched {
     }
 
     async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, ApiError> {
-        let (clock, dirs) = (sources.truth().clock(), self.dirs.clone());
+        let (clock, dirs) = (sources.consensus().clock(), self.dirs.clone());
         let began = clock.monotonic();
         let scans = blocking(move || dirs.iter().map(Directory::scan).collect()).await;
         // One slow scan, as from a cold cache, does not lengthen the pause much.
@@ -197,8 +197,8 @@ pub(crate) fn configuration_key(tree: TreeKind) -> &'static str {
 }
 
 /// Returns the id of the master called `name`, or `None` if the cluster has no such master.
-pub(crate) fn member_id(truth: &Truth, name: &str) -> Option<MasterId> {
+pub(crate) fn member_id(consensus: &Consensus, name: &str) -> Option<MasterId> {
     // The state machine verified the list of masters when it stored it.
-    let master_list = truth.tables().master_list()?.peek().ok()?;
+    let master_list = consensus.tables().master_list()?.peek().ok()?;
     master_list.masters.iter().filter(|master| master.name == name).map(|master| master.id).max()
 }

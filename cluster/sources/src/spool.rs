@@ -87,7 +87,7 @@ impl<'a> Room<'a> {
         if bytes > self.left_bytes {
             return Err(self.refuse());
         }
-        let disk = self.sources.truth().space().room();
+        let disk = self.sources.consensus().space().room();
         if bytes > disk.free_bytes.saturating_sub(disk.reserve_bytes) {
             let message = format!("this master has no room for {bytes} bytes of files: free space on its disk");
             return Err(ApiError::new(ApiErrorCode::Busy, message));
@@ -160,7 +160,7 @@ async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, A
     let name = saltern_wire::audit::words(name);
     let mut own = Vec::new();
     let mut others = Vec::new();
-    for record in sources.truth().tables().environments().iter().filter(|record| record.tree == tree) {
+    for record in sources.consensus().tables().environments().iter().filter(|record| record.tree == tree) {
         for revision in record.revisions() {
             let commits = if revision.by == name { &mut own } else { &mut others };
             commits.push(revision.commit);

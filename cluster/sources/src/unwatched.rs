@@ -1,7 +1,7 @@
 //! Watched directories whose master is offline or has left the cluster. Edits in them are no longer published.
 
 use crate::roots::{configuration_key, member_id, removal};
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_wire::MasterId;
 use saltern_wire::environment::SourceKind;
 use saltern_wire::files::{Environment, TreeKind};
@@ -21,13 +21,13 @@ pub struct UnwatchedRoots {
 
 impl UnwatchedRoots {
     /// Finds all such roots. `reachable` are the masters that answer.
-    pub(crate) fn find(truth: &Truth, reachable: &BTreeSet<MasterId>) -> Vec<Self> {
+    pub(crate) fn find(consensus: &Consensus, reachable: &BTreeSet<MasterId>) -> Vec<Self> {
         let mut found = Vec::new();
-        for record in truth.tables().environments() {
+        for record in consensus.tables().environments() {
             let roots = record.current.sources.iter().find(|source| source.kind == SourceKind::Roots);
             let Some(master) = roots.and_then(|source| source.master.clone()) else { continue };
 
-            let id = member_id(truth, &master);
+            let id = member_id(consensus, &master);
             if !id.is_some_and(|id| reachable.contains(&id)) {
                 found.push(Self { master, is_member: id.is_some(), tree: record.tree, environment: record.name });
             }

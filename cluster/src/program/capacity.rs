@@ -8,7 +8,7 @@
 //! all masters at once. So it says what to change, at the start and when the fleet outgrows it, as an error: the shortage
 //! only shows when another master dies.
 
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_pubsub::zmq::{Needs, Room};
 use saltern_wire::cast;
 use saltern_wire::master::MasterState;
@@ -19,14 +19,14 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
 /// Says what to change whenever there has come to be too little room, for as long as this master runs.
-pub(super) async fn follow(truth: &Truth, minions_max: Option<u64>) -> Infallible {
+pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> Infallible {
     let mut said = false;
     loop {
-        let master_list = truth.tables().master_list().and_then(|signed| signed.peek().ok());
+        let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
         let active = master_list.map_or(0, |master_list| {
             master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
         });
-        let accepted = truth.tables().counts().accepted;
+        let accepted = consensus.tables().counts().accepted;
         let part = part(accepted, cast::saturating::<u64>(active));
         let remedies = remedies(part, minions_max, &Room::read());
         if !remedies.is_empty() && !said {

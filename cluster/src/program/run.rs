@@ -95,7 +95,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let token = token.map_err(|source| MasterCliError::File { path: config.api_token_file.display().to_string(), source })?;
     let schedule = config.backup.clone().map(|plan| BackupSchedule::start(plan, &node));
     for destination in config.audit_copies.clone() {
-        let copy = saltern_node::audit_export::run(destination, node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
+        let copy = saltern_node::audit_export::run(destination, node.consensus.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
     }
     let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
@@ -108,7 +108,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let failure = tokio::select! {
         failure = node.failed() => Some(failure),
         () = stop_signals.next() => None,
-        profile = duty::turn_to_start(&node.truth) => {
+        profile = duty::turn_to_start(&node.consensus) => {
             tracing::info!(%profile, "the cluster has another profile: this process starts anew to run with it");
             // The API holds the tables and keeps them from being closed, and what is not closed is not written: the next process
             // would find the former profile, and start anew without end.
@@ -118,7 +118,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         }
         () = node.asked_to_leave().cancelled() => None,
         never = watchdog::feed(&api, Some(isolation.sessions.clone())) => match never {},
-        never = capacity::follow(&node.truth, config.minions_max) => match never {},
+        never = capacity::follow(&node.consensus, config.minions_max) => match never {},
     };
     drop(api);
     if let Some(NodeError::Disk(cause) | NodeError::Core(cause)) = &failure

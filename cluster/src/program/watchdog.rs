@@ -42,7 +42,7 @@ pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
                 tokio::time::sleep(every).await;
             }
             Err(_) => {
-                let since: LogicalTime = *mute.get_or_insert_with(|| api.truth.tables().time());
+                let since: LogicalTime = *mute.get_or_insert_with(|| api.consensus.tables().time());
                 tracing::warn!(%since, within_ms = every.as_millis(), "a loop of this master does not answer: systemd is not told that it is alive");
             }
         }
@@ -51,7 +51,7 @@ pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
 
 /// Asks the loops that would hang.
 async fn alive(api: &Api, sessions: Option<&Handle>) -> Result<(), String> {
-    api.truth.group().pulse().await.map_err(|error| error.to_string())?;
+    api.consensus.group().pulse().await.map_err(|error| error.to_string())?;
     if let Some(sessions) = sessions {
         // A moment's work, which that runtime does or does not.
         sessions.spawn(async {}).await.map_err(|error| error.to_string())?;
@@ -61,13 +61,13 @@ async fn alive(api: &Api, sessions: Option<&Handle>) -> Result<(), String> {
 
 /// One line for `systemctl status`.
 fn status(api: &Api) -> String {
-    let quorum = api.truth.quorum();
+    let quorum = api.consensus.quorum();
     let role = match quorum.leader {
         _ if !quorum.contact => "no contact to a majority".to_owned(),
-        Some(leader) if leader == api.truth.id() => format!("leads in term {}", quorum.term),
+        Some(leader) if leader == api.consensus.id() => format!("leads in term {}", quorum.term),
         Some(leader) => format!("follows master {leader} in term {}", quorum.term),
         None => format!("no leader in term {}", quorum.term),
     };
-    let minions = api.presence.sessions_of(api.truth.id()).unwrap_or(0);
-    format!("{role}; {minions} minions here; revision {}", api.truth.revision())
+    let minions = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
+    format!("{role}; {minions} minions here; revision {}", api.consensus.revision())
 }

@@ -28,7 +28,7 @@ pub fn read(repository: Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<u64
 /// Makes a revision of the current list and `number`. `Internal` if the current one is half a tree.
 pub async fn append(files: &Files, number: u64) -> Result<Revision, ApiError> {
     let (tree, environment) = (TreeKind::Files, Environment::base());
-    let current = files.truth().tables().environment(tree, &environment).map(|record| record.current);
+    let current = files.consensus().tables().environment(tree, &environment).map(|record| record.current);
     let (before, previous) = current.map(|current| (current.commit, current.version)).unzip();
     if let Some(before) = before {
         files.require(tree, before).await?;

@@ -123,13 +123,13 @@ impl Miner {
         let mut settled = None;
         for master in masters {
             let open = master.open.borrow();
-            let Some((_, truth)) = open.as_ref() else { continue };
-            let done = truth.tables().job(&jid).ok().flatten().is_some_and(|record| record.done.is_some());
+            let Some((_, consensus)) = open.as_ref() else { continue };
+            let done = consensus.tables().job(&jid).ok().flatten().is_some_and(|record| record.done.is_some());
             if done {
-                let returns = truth.tables().returns(&jid).unwrap_or_default();
+                let returns = consensus.tables().returns(&jid).unwrap_or_default();
                 let worked =
                     |outcome: &saltern_wire::job::Outcome| outcome.kind == OutcomeKind::Finished && outcome.success;
-                settled = Some((returns.iter().any(|held| worked(&held.outcome)), truth.revision()));
+                settled = Some((returns.iter().any(|held| worked(&held.outcome)), consensus.revision()));
                 break;
             }
         }

@@ -11,7 +11,7 @@ use crate::requests::{Answered, Ask, Requests, Ticket};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_repository::Repository;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -151,7 +151,7 @@ impl Pusher {
         }
         for master in masters {
             let Some(commit) = current(master).filter(|commit| self.seen.insert(*commit)) else { continue };
-            let needed = majority(truth(master).map_or(0, |truth| truth.group().leader_state().voters.len()));
+            let needed = majority(consensus(master).map_or(0, |consensus| consensus.group().leader_state().voters.len()));
             let was_emptied =
                 |other: &Master| self.emptied.get(&other.host).is_some_and(|at| now < *at + CONFIRMATION_COUNTS);
             let copies = masters.iter().filter(|other| held(other).contains(&commit) || was_emptied(other)).count();
@@ -169,16 +169,16 @@ pub fn is_cleaned_up(master: &Master) -> bool {
     held(master).is_subset(&usable(master))
 }
 
-fn truth(master: &Master) -> Option<Truth> {
-    master.open.borrow().as_ref().map(|(_, truth)| truth.clone())
+fn consensus(master: &Master) -> Option<Consensus> {
+    master.open.borrow().as_ref().map(|(_, consensus)| consensus.clone())
 }
 
 fn current(master: &Master) -> Option<ObjectId> {
-    truth(master)?.tables().revisions().files.get(&Environment::base()).copied()
+    consensus(master)?.tables().revisions().files.get(&Environment::base()).copied()
 }
 
 fn usable(master: &Master) -> BTreeSet<ObjectId> {
-    truth(master).map(|truth| truth.tables().usable(TreeKind::Files)).unwrap_or_default()
+    consensus(master).map(|consensus| consensus.tables().usable(TreeKind::Files)).unwrap_or_default()
 }
 
 fn held(master: &Master) -> BTreeSet<ObjectId> {

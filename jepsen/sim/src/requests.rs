@@ -6,7 +6,7 @@
 //! ```
 
 use saltern_consensus::mesh::message::RejoinRequest;
-use saltern_consensus::truth::{ProposeError, ProposeRequest, Truth};
+use saltern_consensus::handle::{ProposeError, ProposeRequest, Consensus};
 use saltern_members::bootstrap::grant::{create_token, examine_join, examine_rejoin, issue};
 use saltern_members::bootstrap::token;
 use saltern_node::Node;
@@ -162,19 +162,19 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
     match ask {
         Ask::Token { request } => {
             let wanted = JoinTokenRequest { ttl_ms: TOKEN_TTL_MS, uses: 1 };
-            let (view, _) = create_token(&node.truth, None, &node.credentials, &wanted, request).await?;
+            let (view, _) = create_token(&node.consensus, None, &node.credentials, &wanted, request).await?;
             let token = token::read(&view.token)
                 .map_err(|error| ApiError::new(ApiErrorCode::Internal, format!("its own token: {error}")))?;
             Ok(Answered::Token(token.secret))
         }
         Ask::Join { join, request } => {
-            let applicant = examine_join(&node.truth, &join).await?;
-            let (grant, _) = issue(&node.truth, &node.credentials, &applicant, Some(request)).await?;
+            let applicant = examine_join(&node.consensus, &join).await?;
+            let (grant, _) = issue(&node.consensus, &node.credentials, &applicant, Some(request)).await?;
             Ok(Answered::Joined(Box::new(grant)))
         }
         Ask::Rejoin { gone, rejoin } => {
-            let applicant = examine_rejoin(&node.truth, gone, &rejoin)?;
-            let (grant, _) = issue(&node.truth, &node.credentials, &applicant, None).await?;
+            let applicant = examine_rejoin(&node.consensus, gone, &rejoin)?;
+            let (grant, _) = issue(&node.consensus, &node.credentials, &applicant, None).await?;
             Ok(Answered::Joined(Box::new(grant)))
         }
         Ask::Change { change, request } => {
@@ -187,8 +187,8 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
             node.hand_over().await?;
             Ok(Answered::Done)
         }
-        Ask::AcceptKey { minion, request } => decide_key(&node.truth, minion, request, true).await,
-        Ask::RejectKey { minion, request } => decide_key(&node.truth, minion, request, false).await,
+        Ask::AcceptKey { minion, request } => decide_key(&node.consensus, minion, request, true).await,
+        Ask::RejectKey { minion, request } => decide_key(&node.consensus, minion, request, false).await,
         Ask::Submit { submit, user, request } => {
             let (submitted, revision) = node.jobs.submit(*submit, &user, request).await?;
             Ok(Answered::Written(revision, Some(submitted.jid)))
@@ -196,14 +196,14 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
     }
 }
 
-async fn decide_key(truth: &Truth, minion: MinionId, request: RequestId, accept: bool) -> Result<Answered, ApiError> {
-    let Some(key) = truth.tables().key(&minion) else {
+async fn decide_key(consensus: &Consensus, minion: MinionId, request: RequestId, accept: bool) -> Result<Answered, ApiError> {
+    let Some(key) = consensus.tables().key(&minion) else {
         return Err(ApiError::new(ApiErrorCode::NotFound, format!("{minion} has shown no key")));
     };
     let (keys, by) = (vec![(minion, key.fingerprint())], "operator".to_owned());
     let command = if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
     let write = ProposeRequest::control(Command::Key(command)).with_id(request);
-    let committed = truth.propose(write).await.map_err(proposed)?;
+    let committed = consensus.propose(write).await.map_err(proposed)?;
     match committed.applied {
         Ok(_) => Ok(Answered::Written(committed.revision, None)),
         Err(refused) => Err(ApiError::new(ApiErrorCode::Conflict, refused.to_string())),

@@ -47,7 +47,7 @@ pub fn write(repository: &dyn Repository, tree: TreeKind, number: &str) -> Resul
 pub async fn publish(files: &Files, number: u64) -> Result<Revision, ApiError> {
     let (tree, environment) =
         (if number.is_multiple_of(2) { TreeKind::Files } else { TreeKind::Pillar }, Environment::base());
-    let previous = files.truth().tables().environment(tree, &environment).map(|record| record.current.version);
+    let previous = files.consensus().tables().environment(tree, &environment).map(|record| record.current.version);
     let _writing = files.writing(tree).await;
     let commit = files.with(tree, move |repository| write(&**repository, tree, &number.to_string())).await;
     let commit = commit.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;

@@ -32,8 +32,8 @@ impl Thief {
         let master = masters.get(place)?;
         let (key, custody) = {
             let open = master.open.borrow();
-            let (_, truth) = open.as_ref()?;
-            (truth.tables().ca()?.public_key, truth.tables().ca_custody().ok()??)
+            let (_, consensus) = open.as_ref()?;
+            (consensus.tables().ca()?.public_key, consensus.tables().ca_custody().ok()??)
         };
         let Custody { holders, sharing, .. } = custody;
         let under_way = sharing.map(|sharing| (sharing.number, sharing.threshold));

@@ -18,7 +18,7 @@ use crate::machine::{Master, Minion};
 use crate::plan::Host;
 use crate::thief::Thief;
 use roaring::RoaringBitmap;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_wire::session::KeyStatus;
 use saltern_wire::{JobId, MinionId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +84,7 @@ impl Watch {
             let Ok(id) = jid.parse::<JobId>() else { continue };
             let applied = masters.iter().any(|master| {
                 let open = master.open.borrow();
-                open.as_ref().is_none_or(|(_, truth)| truth.tables().job(&id).is_ok_and(|job| job.is_some()))
+                open.as_ref().is_none_or(|(_, consensus)| consensus.tables().job(&id).is_ok_and(|job| job.is_some()))
             });
             if !applied {
                 self.found.insert(Violation::StartedEarly { minion: line.process, jid });
@@ -109,20 +109,20 @@ impl Watch {
 
     fn look_at_master(&mut self, master: &Master) {
         let open = master.open.borrow();
-        let Some((_, truth)) = open.as_ref() else { return };
+        let Some((_, consensus)) = open.as_ref() else { return };
         let (host, name) = (master.host, master.host.name());
-        self.look_at_leader(truth, &name);
+        self.look_at_leader(consensus, &name);
         // A master that leads was elected since its start, so it has heard a majority. Do not ask for its last contact: that is an
         // instant of the simulated clock, and out here the real one runs, which would make the run depend on the machine's speed.
-        let heard = truth.group().leading().is_self || truth.quorum().fresh;
+        let heard = consensus.group().leading().is_self || consensus.quorum().fresh;
         if self.contact.get(&host) != Some(&master.boots.get()) && heard {
             self.contact.insert(host, master.boots.get());
         }
         if self.contact.get(&host) != Some(&master.boots.get()) {
             self.look_at_sessions(master);
         }
-        self.look_at_level(master, truth);
-        let (index, hash) = truth.tables().chained();
+        self.look_at_level(master, consensus);
+        let (index, hash) = consensus.tables().chained();
         let Some(hash) = hash.filter(|_| self.seen.insert(host, index) != Some(index)) else { return };
         match self.hashes.get(&index) {
             Some((known, by)) if *known != hash => {
@@ -136,10 +136,10 @@ impl Watch {
             self.hashes.pop_first();
         }
         for (minion, mined) in &self.mined {
-            if truth.revision() < mined.at {
+            if consensus.revision() < mined.at {
                 continue;
             }
-            let holds = held(truth, *minion).unwrap_or(0);
+            let holds = held(consensus, *minion).unwrap_or(0);
             if holds >= mined.value {
                 continue;
             }
@@ -150,12 +150,12 @@ impl Watch {
 
     /// The level rises when every voter knows the next one. A learner that was away then has to be upgraded, and may vote later:
     /// a master counts as what it was when the level came to it.
-    fn look_at_level(&mut self, master: &Master, truth: &Truth) {
-        let (knows, stands) = (master.level.get(), truth.tables().level());
+    fn look_at_level(&mut self, master: &Master, consensus: &Consensus) {
+        let (knows, stands) = (master.level.get(), consensus.tables().level());
         if stands <= knows || !self.outgrown.insert(master.host) {
             return;
         }
-        if truth.group().leader_state().voters.contains(&truth.id()) {
+        if consensus.group().leader_state().voters.contains(&consensus.id()) {
             self.found.insert(Violation::Outgrown { master: master.host.name(), knows, stands });
         }
     }
@@ -174,9 +174,9 @@ impl Watch {
 
     /// Raft's votes here are pairs of a term and a master, of which the larger wins: a term may have two leaders, one after the
     /// other. What must hold is that a majority's newest leader lacks nothing.
-    fn look_at_leader(&mut self, truth: &Truth, name: &str) {
-        let group = truth.group();
-        let applied = truth.tables().applied_index();
+    fn look_at_leader(&mut self, consensus: &Consensus, name: &str) {
+        let group = consensus.group();
+        let applied = consensus.tables().applied_index();
         // Most of them do not lead, and say so for less.
         if !group.leading().is_self {
             self.newest_applied = self.newest_applied.max(applied);
@@ -209,9 +209,9 @@ impl Watch {
 pub const FUNCTION: &str = "test.echo";
 
 /// The value that this master holds for `minion`.
-pub fn held(truth: &Truth, minion: Host) -> Option<u64> {
+pub fn held(consensus: &Consensus, minion: Host) -> Option<u64> {
     let id = MinionId::new(minion.name()).ok()?;
-    let ordinal = truth.tables().key(&id)?.ordinal?;
-    let entries = truth.tables().mine(&RoaringBitmap::from_iter([ordinal.0]), FUNCTION).ok()?;
+    let ordinal = consensus.tables().key(&id)?.ordinal?;
+    let entries = consensus.tables().mine(&RoaringBitmap::from_iter([ordinal.0]), FUNCTION).ok()?;
     entries.first()?.value.as_u64()
 }

@@ -34,7 +34,7 @@ pub async fn show(
     let answer = cluster::status(State(Arc::clone(&api)), fresh).await?;
     let (freshness, status) = Freshness::split(answer);
     let forecasts = forecast_region_losses(&api, &status).await;
-    let pending_keys = api.truth.tables().counts().pending;
+    let pending_keys = api.consensus.tables().counts().pending;
 
     let page = Page {
         title: "Cluster",

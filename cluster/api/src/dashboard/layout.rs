@@ -83,7 +83,7 @@ impl Freshness {
     /// Returns the time to measure ages against: the current cluster time, but never a time before
     /// that of the data.
     pub fn now(&self, api: &Api) -> LogicalTime {
-        self.as_of.max(api.truth.now())
+        self.as_of.max(api.consensus.now())
     }
 }
 
@@ -99,7 +99,7 @@ pub struct OtherMaster {
 pub fn other_masters(api: &Api) -> Vec<OtherMaster> {
     let Some(master_list) = api.master_list() else { return Vec::new() };
 
-    let others = master_list.masters.iter().filter(|master| master.id != api.truth.id());
+    let others = master_list.masters.iter().filter(|master| master.id != api.consensus.id());
     others
         .map(|master| OtherMaster {
             name: master.name.clone(),

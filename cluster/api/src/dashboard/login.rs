@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
-use saltern_consensus::truth::ProposeRequest;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_wire::RequestId;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::draw;
@@ -94,7 +94,7 @@ pub async fn sign_in(
 ) -> Result<Response, HttpError> {
     let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
     let form_key = draw(&*api.io.entropy);
-    let session = Session::new(form.field("token").trim(), form_key, api.truth.now());
+    let session = Session::new(form.field("token").trim(), form_key, api.consensus.now());
 
     let Some(cookie) = session_cookie(&api, &session, is_tls) else {
         let message = "this master has not caught up with its cluster yet: try again, or sign in \
@@ -125,7 +125,7 @@ pub async fn sign_out(
     let proposal = ProposeRequest::control(session.sign_out_command())
         .with_id(request_id)
         .within(SIGN_OUT_TIMEOUT);
-    let result = api.truth.propose(proposal).await;
+    let result = api.consensus.propose(proposal).await;
     let failure = match result.map(|committed| committed.applied) {
         Ok(Ok(_)) => None,
         Ok(Err(rejection)) => Some(rejection.to_string()),

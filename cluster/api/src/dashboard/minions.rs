@@ -251,7 +251,7 @@ pub async fn show(
     let answer = minion::show(State(Arc::clone(&api)), operator, id, fresh).await?;
     let (freshness, minion) = Freshness::split(answer);
     let history = connection_history(&api, &minion.id);
-    let mine = api.truth.tables().mine_of(&minion.id)?;
+    let mine = api.consensus.tables().mine_of(&minion.id)?;
     let now = freshness.now(&api);
 
     let page = Page {

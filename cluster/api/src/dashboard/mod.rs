@@ -110,7 +110,7 @@ pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new().route("/ui/keys/decide", get(keys::confirm).post(keys::decide));
 
-    let require_role = |role: Role| from_fn_with_state((role, api.truth.clone()), require);
+    let require_role = |role: Role| from_fn_with_state((role, api.consensus.clone()), require);
     let pages = viewer_pages
         .route_layer(require_role(Role::Viewer))
         .merge(operator_pages.route_layer(require_role(Role::Operator)))

@@ -115,10 +115,10 @@ impl Session {
     /// Returns whether the session has neither expired nor been signed out. Returns `false` if
     /// this master cannot read its tables.
     fn is_active(&self, api: &Api) -> bool {
-        if api.truth.now() >= self.until {
+        if api.consensus.now() >= self.until {
             return false;
         }
-        let signed_out = api.truth.tables().has_signed_out(&self.id(), self.until);
+        let signed_out = api.consensus.tables().has_signed_out(&self.id(), self.until);
         matches!(signed_out, Ok(false))
     }
 
@@ -199,7 +199,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Viewer {
 ///
 /// Rotating the state secret changes the key, and thereby signs every user out.
 fn cookie_sealer(api: &Api) -> Option<Sealer> {
-    let secret = api.credentials.ring.in_force(&api.truth.tables().ca()?)?;
+    let secret = api.credentials.ring.in_force(&api.consensus.tables().ca()?)?;
     Some(Sealer::new(blake3::derive_key("saltern 2026 page session", secret.as_slice())))
 }
 
@@ -217,7 +217,7 @@ pub async fn require_session(
     let is_tls = matches!(parts.extensions.get::<Caller>(), Some(Caller::Remote { .. }));
 
     let session = find_cookie(&parts.headers, is_tls)
-        .and_then(|cookie| Session::open(&cookie_sealer(&api)?, cookie, api.truth.now()))
+        .and_then(|cookie| Session::open(&cookie_sealer(&api)?, cookie, api.consensus.now()))
         .filter(|session| session.is_active(&api));
     let Some(session) = session else {
         // Only a GET is resumed after signing in. A change has to be confirmed again.

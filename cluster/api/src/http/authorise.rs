@@ -23,7 +23,7 @@ use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_wire::access::proof::{ChannelBinding, TokenProof, public_key_of};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, Sight, TOKEN_PREFIX, TokenId};
 use saltern_wire::api::ApiErrorCode;
@@ -274,7 +274,7 @@ pub async fn authorise(State(authenticator): State<Authenticator>, mut request: 
 
 /// Refuses a caller with less than the role that is needed, and notes that it tried.
 pub async fn require(
-    State((needs, truth)): State<(Role, Truth)>,
+    State((needs, consensus)): State<(Role, Consensus)>,
     Extension(operator): Extension<Operator>,
     request: Request,
     next: Next,
@@ -285,7 +285,7 @@ pub async fn require(
             let path = request.uri().path();
             tracing::warn!(operator = operator.name, role = %operator.role, %needs, path, "refused a request");
             let target = format!("{} {path}", request.method());
-            truth.note_denied(operator.actor(), "api.ask".into(), target, refusal.0.message.clone()).await;
+            consensus.note_denied(operator.actor(), "api.ask".into(), target, refusal.0.message.clone()).await;
             refusal.into_response()
         }
     }

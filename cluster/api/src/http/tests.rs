@@ -13,7 +13,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::space::DiskSpace;
-use saltern_consensus::truth::{ProposeError, Quorum, RaftStatus};
+use saltern_consensus::handle::{ProposeError, Quorum, RaftStatus};
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::CommandError;
 use saltern_wire::api::{DEADLINE_HEADER, ApiErrorBody, ApiErrorCode, Submit};

@@ -5,7 +5,7 @@ use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_consensus::truth::ProposeRequest;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{AuditCommand, Command};
 use saltern_wire::RequestId;
 use saltern_wire::api::{AuditPage, ApiErrorCode};
@@ -77,7 +77,7 @@ pub async fn list(
         return invalid("the pattern of an action is too expensive: use fewer ? and [...] between its stars".into());
     }
     api.read(move |api, state| {
-        let now = api.truth.now().max(state.time());
+        let now = api.consensus.now().max(state.time());
         let fits = |entry: &AuditEntry| {
             wanted.actor.as_ref().is_none_or(|actor| entry.actor == *actor)
                 && action.as_ref().is_none_or(|action| action.matches(&entry.action))
@@ -113,7 +113,7 @@ impl Api {
             .with_id(name)
             .on_behalf_of(operator.actor())
             .within(NOTE_WITHIN);
-        let noted = self.truth.propose(write).await;
+        let noted = self.consensus.propose(write).await;
         let cause = match noted.map(|committed| committed.applied) {
             Ok(Ok(_)) => return,
             Ok(Err(refused)) => refused.to_string(),

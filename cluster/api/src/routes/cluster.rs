@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_consensus::admission::Client;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
-use saltern_consensus::truth::{RaftMember, RaftStatus, RefusedJoiner};
+use saltern_consensus::handle::{RaftMember, RaftStatus, RefusedJoiner};
 use saltern_fileserver::Survey;
 use saltern_members::bootstrap::grant;
 use saltern_node::duties::PROBE_TIMEOUT;
@@ -27,14 +27,14 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 /// `GET /v1/cluster/status`
 pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<ClusterStatus> {
     let Probes { silent, configured } = probe_members(&api).await;
-    let answering = api.truth.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
+    let answering = api.consensus.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
     let survey = api.files.survey_of(&answering).await;
     api.read_in_steps(move |api, state| {
         let Some(master_list) = api.master_list() else {
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
-        let mut raft = api.truth.status();
+        let mut raft = api.consensus.status();
         for member in raft.members.iter_mut().filter(|member| silent.contains(&member.id)) {
             (member.reachable, member.round_trip_us) = (false, None);
         }
@@ -53,7 +53,7 @@ pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Cluster
             minions_connected: api.presence.all().len() as u64,
             coverage: Some(api.presence.coverage().into()),
             jobs_open: counts.open_jobs,
-            timing: Some(saltern_members::regions::duty::status(&api.truth, &master_list)),
+            timing: Some(saltern_members::regions::duty::status(&api.consensus, &master_list)),
             master_list: (master_list.generation, master_list.version),
             level: state.level(),
             warnings: super::warnings::collect(api, &master_list, &configured, &answering),
@@ -76,13 +76,13 @@ pub(super) struct Probes {
 pub(super) async fn probe_members(api: &Api) -> Probes {
     // The semaphore is never closed.
     let _place = api.probes.acquire().await;
-    let members = api.truth.status().members.into_iter();
-    let asked = members.filter(|member| member.reachable && member.id != api.truth.id()).map(|member| async move {
-        (member.id, api.truth.mesh().ask(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await)
+    let members = api.consensus.status().members.into_iter();
+    let asked = members.filter(|member| member.reachable && member.id != api.consensus.id()).map(|member| async move {
+        (member.id, api.consensus.mesh().ask(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await)
     });
 
     let mut probes =
-        Probes { silent: Vec::new(), configured: [(api.truth.id(), api.configured_settings.clone())].into() };
+        Probes { silent: Vec::new(), configured: [(api.consensus.id(), api.configured_settings.clone())].into() };
     for (id, answer) in futures::future::join_all(asked).await {
         if let Ok(Response::Probe { configured, .. }) = answer {
             probes.configured.insert(id, configured);
@@ -101,7 +101,7 @@ pub async fn join_token(
     JsonBody(request): JsonBody<JoinTokenRequest>,
 ) -> Answered<JoinTokenView> {
     let name = name.bind(&api, &operator, "cluster.join-token", &request)?;
-    let (view, _) = grant::create_token(&api.truth, Some(operator.actor()), &api.credentials, &request, name).await?;
+    let (view, _) = grant::create_token(&api.consensus, Some(operator.actor()), &api.credentials, &request, name).await?;
     tracing::info!(uses = request.uses, expires = %view.expires, operator = operator.name, "made a join token");
     Ok(api.answer(view))
 }
@@ -116,13 +116,13 @@ pub async fn join(
     let Some(_place) = api.joins.take(client.clone(), 1) else {
         return Err(HttpError::new(ApiErrorCode::Busy, "other machines are joining through this master: try again"));
     };
-    let granted = match grant::examine_join(&api.truth, &request).await {
+    let granted = match grant::examine_join(&api.consensus, &request).await {
         Ok(applicant) => {
             let name = name.bind_joiner(&api, &request)?;
-            grant::issue(&api.truth, &api.credentials, &applicant, Some(name)).await
+            grant::issue(&api.consensus, &api.credentials, &applicant, Some(name)).await
         }
         Err(refusal) => {
-            api.truth.note_refused_joiner(RefusedJoiner::Stranger(client), &request.joiner.name, &refusal).await;
+            api.consensus.note_refused_joiner(RefusedJoiner::Stranger(client), &request.joiner.name, &refusal).await;
             Err(refusal)
         }
     };
@@ -144,7 +144,7 @@ fn member(api: &Api, raft: &RaftStatus, survey: &Survey, newest: Option<u64>, re
     let held = raft.members.iter().find(|member| member.id == record.id);
     let last_log = held.and_then(|member| member.last_log);
     let reachable = held.is_some_and(|member| member.reachable);
-    let quarantined = api.truth.quarantines().cause(record.id).filter(|_| !reachable);
+    let quarantined = api.consensus.quarantines().cause(record.id).filter(|_| !reachable);
     MemberStatus {
         id: record.id,
         name: record.name.clone(),
@@ -159,7 +159,7 @@ fn member(api: &Api, raft: &RaftStatus, survey: &Survey, newest: Option<u64>, re
         lag: newest.zip(last_log).map(|(newest, last)| newest.saturating_sub(last)),
         files: survey.status(record.id),
         round_trip_us: held.and_then(|member| member.round_trip_us),
-        round_trip: api.truth.latencies().to(record.id),
+        round_trip: api.consensus.latencies().to(record.id),
         minions: held.filter(|member| member.reachable).and_then(|_| api.presence.sessions_of(record.id)),
         version: held.and_then(|member| member.version.clone()),
         level: held.and_then(|member| member.level),
@@ -179,7 +179,7 @@ fn role(held: Option<&RaftMember>, leader: Option<MasterId>, record: &MasterReco
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_consensus::truth::Quorum;
+    use saltern_consensus::handle::Quorum;
 
     fn raft(voters: &[bool]) -> RaftStatus {
         let member = |(id, reachable): (usize, &bool)| RaftMember {

@@ -25,13 +25,13 @@ pub async fn set(
     JsonBody(value): JsonBody<Value>,
 ) -> Answered<Settings> {
     let name = name.bind(&api, &operator, "config.set", &(&setting, &value))?;
-    let commands = settings::plan_change(&api.truth, &setting, &value).map_err(|error| refusal(&error))?;
+    let commands = settings::plan_change(&api.consensus, &setting, &value).map_err(|error| refusal(&error))?;
     for (step, command) in (0..).zip(commands) {
         api.propose(&operator, command, step_name(name, step)).await?.applied?;
     }
 
     tracing::info!(setting, %value, operator = operator.name, "changed a setting");
-    Ok(api.answer(api.truth.tables().settings()))
+    Ok(api.answer(api.consensus.tables().settings()))
 }
 
 fn refusal(error: &InvalidSetting) -> HttpError {

@@ -8,7 +8,7 @@ use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::{Answered, Api};
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_consensus::truth::ProposeRequest;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_members::drill::active_faults::Suffered;
 use saltern_members::drill::{Drill, down, shared_name};
 use saltern_store::command::{Command, SettingsCommand};
@@ -80,7 +80,7 @@ pub async fn ask(
             let command = Command::Settings(SettingsCommand::Set { name: "drill_canary".into(), value: json!(value) });
             // Without an actor: the audit log has room for what people do, and an hour of canary writes would fill it.
             let write = ProposeRequest::control(command).with_id(name).within(api.left());
-            let entry = api.truth.propose(write).await?;
+            let entry = api.consensus.propose(write).await?;
             entry.applied?;
             committed = Some(entry.revision);
         }
@@ -94,7 +94,7 @@ fn of(api: &Api) -> Result<&Drill, HttpError> {
 }
 
 fn require_allowed(api: &Api) -> Result<(), HttpError> {
-    if api.truth.tables().settings().drills_allowed {
+    if api.consensus.tables().settings().drills_allowed {
         return Ok(());
     }
     let message =
@@ -116,7 +116,7 @@ fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
     })?;
     let find = |name: &String| {
         let found = master_list.masters.iter().find(|master| master.name == *name);
-        found.map(|master| master.id).filter(|id| *id != api.truth.id()).ok_or_else(|| {
+        found.map(|master| master.id).filter(|id| *id != api.consensus.id()).ok_or_else(|| {
             let known: Vec<&str> = master_list.masters.iter().map(|master| master.name.as_str()).collect();
             let message = format!("{name:?} is no other master of this cluster: there are {}", known.join(", "));
             HttpError::new(ApiErrorCode::NotFound, message)
@@ -154,8 +154,8 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
 }
 
 fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
-    let settings = api.truth.tables().settings();
-    let room = api.truth.space().room();
+    let settings = api.consensus.tables().settings();
+    let room = api.consensus.space().room();
     let left =
         |until: Duration, now: Duration| cast::millis(until.saturating_sub(now));
     let (lease, faults, owes, reverted_alone) = drill.with(|active_faults, now| {
@@ -182,7 +182,7 @@ fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
         pending_undos: owes,
         unaccepted_minions: strays(api),
         auto_reverts: reverted_alone,
-        checks: api.truth.own_checks(),
+        checks: api.consensus.own_checks(),
         canary: settings.drill_canary,
         committed,
         free_space_percent: percent(room.free_bytes, room.reserve_bytes),
@@ -192,8 +192,8 @@ fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
 
 /// Minions that have a seat at this master and are not accepted, as its own tables have it.
 fn strays(api: &Api) -> Vec<MinionId> {
-    let strays = api.sessions.roster().ordinals() - api.truth.tables().accepted_ordinals();
-    strays.iter().filter_map(|ordinal| api.truth.tables().name_of(Ordinal(ordinal))).collect()
+    let strays = api.sessions.roster().ordinals() - api.consensus.tables().accepted_ordinals();
+    strays.iter().filter_map(|ordinal| api.consensus.tables().name_of(Ordinal(ordinal))).collect()
 }
 
 /// `free` in hundredths of `reserve`.
@@ -204,7 +204,7 @@ fn percent(free: u64, reserve: u64) -> u64 {
 
 /// A digest of the replicated settings and of the master list's number.
 fn digest(api: &Api) -> String {
-    let mut settings = serde_json::to_value(api.truth.tables().settings()).unwrap_or_default();
+    let mut settings = serde_json::to_value(api.consensus.tables().settings()).unwrap_or_default();
     if let Some(settings) = settings.as_object_mut() {
         settings.remove("drill_canary");
     }

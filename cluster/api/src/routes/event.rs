@@ -44,11 +44,11 @@ pub async fn events(
     let from = begin(&headers, from)?;
     let place = api.stream_place(&client)?;
     if let Some(Cursor { revision, .. }) = from
-        && api.truth.reach(Revision(revision), CATCH_UP_WITHIN).await.is_err()
+        && api.consensus.reach(Revision(revision), CATCH_UP_WITHIN).await.is_err()
     {
         let message = format!(
             "this master has applied entry {}, and the stream is to go on behind {revision}: ask another master, or wait",
-            api.truth.revision()
+            api.consensus.revision()
         );
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }

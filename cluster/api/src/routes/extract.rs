@@ -6,7 +6,7 @@ use crate::http::{Operator, Query};
 use crate::routes::Api;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use saltern_consensus::truth::ProposeError;
+use saltern_consensus::handle::ProposeError;
 use saltern_store::command::CommandError;
 use saltern_wire::api::{ApiErrorCode, JoinRequest, REQUEST_HEADER};
 use saltern_wire::io::draw;
@@ -65,7 +65,7 @@ impl RequestName {
             .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
         let bound = self.0.bind(caller, &content);
 
-        if let Some((_, Err(reused @ CommandError::RequestIdReused))) = api.truth.tables().answer_to(bound)? {
+        if let Some((_, Err(reused @ CommandError::RequestIdReused))) = api.consensus.tables().answer_to(bound)? {
             return Err(reused.into());
         }
         Ok(bound)
@@ -110,14 +110,14 @@ impl FromRequestParts<Arc<Api>> for Fresh {
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let Query(wanted) = Query::<FreshnessQuery>::from_request_parts(parts, api).await?;
         if wanted.consistent {
-            let within = if api.truth.quorum().contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT }.min(api.left());
-            api.truth.confirm(within).await.map_err(unconfirmed)?;
+            let within = if api.consensus.quorum().contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT }.min(api.left());
+            api.consensus.confirm(within).await.map_err(unconfirmed)?;
             if let Some(asking) = asking() {
                 asking.confirm();
             }
         }
         if let Some(revision) = wanted.revision {
-            match api.truth.reach(Revision(revision), FRESH_TIMEOUT.min(api.left())).await {
+            match api.consensus.reach(Revision(revision), FRESH_TIMEOUT.min(api.left())).await {
                 Ok(()) => {}
                 Err(ProposeError::Unknown | ProposeError::NoQuorum | ProposeError::Busy | ProposeError::NoRoom(_)) => {
                     return Err(behind(api, revision));
@@ -142,10 +142,10 @@ fn unconfirmed(error: ProposeError) -> HttpError {
 
 /// This master has not applied `revision` in time.
 fn behind(api: &Api, revision: u64) -> HttpError {
-    let code = if api.truth.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
+    let code = if api.consensus.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
     let message = format!(
         "this master has applied revision {}, not {revision}, and waited {} s: try again, or ask another master",
-        api.truth.revision(),
+        api.consensus.revision(),
         FRESH_TIMEOUT.as_secs()
     );
     HttpError::new(code, message)

@@ -79,7 +79,7 @@ pub struct PushQuery {
 
 /// `GET /v1/files/environments`
 pub async fn environments(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<EnvironmentView>> {
-    let records = api.truth.tables().environments();
+    let records = api.consensus.tables().environments();
     let survey = api.files.survey().await;
     let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
     let view = |EnvironmentRecord { tree, name, current, .. }| {
@@ -196,7 +196,7 @@ impl Api {
     pub(super) fn pusher(&self, operator: &Operator) -> Pusher {
         let grant = match operator.token {
             // A token that was revoked a moment ago is an operator without any right.
-            Some(id) => self.truth.tables().token(id).map_or(Grant::of(Role::Operator), |held| held.record.grant),
+            Some(id) => self.consensus.tables().token(id).map_or(Grant::of(Role::Operator), |held| held.record.grant),
             None => Grant::of(operator.role),
         };
         Pusher { actor: operator.actor(), grant }

@@ -10,7 +10,7 @@ use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::space::{DiskSpace, Level};
-use saltern_consensus::truth::RaftStatus;
+use saltern_consensus::handle::RaftStatus;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::master::MasterState;
 use std::fmt::Write;
@@ -35,8 +35,8 @@ pub async fn livez() -> &'static str {
 
 /// `GET /readyz`, with every check by name if the query says `verbose`.
 pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
-    let own = api.master_list().and_then(|master_list| master_list.master(api.truth.id()).map(|master| master.state));
-    let checks = checks(&api.truth.status(), own, &api.truth.space().room());
+    let own = api.master_list().and_then(|master_list| master_list.master(api.consensus.id()).map(|master| master.state));
+    let checks = checks(&api.consensus.status(), own, &api.consensus.space().room());
     let faults: Vec<String> =
         checks.iter().filter_map(|check| Some(format!("{}: {}", check.name, check.fault.as_ref()?))).collect();
     let verbose =

@@ -53,7 +53,7 @@ async fn hold(api: &Arc<Api>, jid: JobId, paused: bool, operator: &Operator, nam
     let by = operator.name.clone();
     let committed = api.propose(operator, Command::Job(JobCommand::Pause { jid, paused, by }), name).await?;
     committed.applied?;
-    let held = api.truth.tables().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
+    let held = api.consensus.tables().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
     let batch = held.batch.ok_or_else(|| {
         HttpError::new(ApiErrorCode::Conflict, format!("the job {jid} went to all of its minions at once"))
     })?;
@@ -73,15 +73,15 @@ pub async fn kill(
         let spared = spared(&api, jid)?;
         return Ok(api.answer(Killed { killed: jid, not_started: spared, jid: Some(submitted.jid), targeted: submitted.targeted }));
     }
-    let ended = api.truth.tables().answer_to(step_name(name, STEP_END))?;
+    let ended = api.consensus.tables().answer_to(step_name(name, STEP_END))?;
     let ended_before = ended.map(|(_, applied)| applied).transpose()?.is_some();
-    if api.truth.tables().batch_of(&jid).is_some_and(|batch| batch.status.end_reason.is_none()) && !ended_before {
+    if api.consensus.tables().batch_of(&jid).is_some_and(|batch| batch.status.end_reason.is_none()) && !ended_before {
         // Pause first: a minion whose turn came between the read and the kill would run the job and not be asked to stop. If the pause
         // is refused, the job has ended meanwhile and no more turns come.
         let hold = Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
         let _ = api.propose(&operator, hold, step_name(name, STEP_HOLD)).await?;
     }
-    let before = api.truth.tables().progress(&jid)?;
+    let before = api.consensus.tables().progress(&jid)?;
     if before.is_empty() {
         return Err(no_such_job(jid));
     }
@@ -115,7 +115,7 @@ fn may_run(progress: Progress, ended_before: bool) -> bool {
 
 /// How many are not offered the job any more: those for whom it was ended, and those of whom the next ticks do that.
 fn spared(api: &Api, jid: JobId) -> Result<u32, HttpError> {
-    let standing = api.truth.tables().progress(&jid)?;
+    let standing = api.consensus.tables().progress(&jid)?;
     let spared = standing.iter().filter(|(_, _, progress)| matches!(progress, Progress::Killed | Progress::Held));
     Ok(cast::saturating::<u32>(spared.count()))
 }

@@ -91,8 +91,8 @@ pub async fn submit(
 
 /// What the submission of this name brought before: by now its target may mean something else, or nothing.
 pub(super) fn submitted_before(api: &Api, name: RequestId) -> Result<Option<Submitted>, HttpError> {
-    Ok(match api.truth.tables().answer_to(name)? {
-        Some((_, Ok(Reply::Opened { jid, minions }))) => Some(submitted(api.truth.tables(), jid, minions)),
+    Ok(match api.consensus.tables().answer_to(name)? {
+        Some((_, Ok(Reply::Opened { jid, minions }))) => Some(submitted(api.consensus.tables(), jid, minions)),
         // Anything else is settled by the truth, which is asked again.
         Some(_) | None => None,
     })
@@ -206,7 +206,7 @@ pub async fn events(
     let jid: JobId = jid.parse()?;
     let place = api.stream_place(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
-    if let (Some(seen), Some(job)) = (operator.seen(api.truth.tables()), api.truth.tables().job(&jid)?)
+    if let (Some(seen), Some(job)) = (operator.seen(api.consensus.tables()), api.consensus.tables().job(&jid)?)
         && seen.is_disjoint(&job.expected)
     {
         return Err(no_such_job(jid));

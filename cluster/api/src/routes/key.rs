@@ -124,7 +124,7 @@ async fn decide(
     let mut changed = Vec::new();
     // A retry first finds what the steps of the first attempt did: the selection would mean something else by now.
     let mut step = 0;
-    while let Some((_, applied)) = api.truth.tables().answer_to(step_name(name, step))? {
+    while let Some((_, applied)) = api.consensus.tables().answer_to(step_name(name, step))? {
         let keys = changed_keys(applied?)?;
         let last = keys.len() < KEYS_PER_ENTRY_MAX;
         changed.extend(keys);
@@ -132,12 +132,12 @@ async fn decide(
         if last {
             if changed.is_empty() {
                 // The first attempt found nothing to decide. If that is still so, it is said in the same words.
-                select(&all_keys(api.truth.tables())?, decision, wanted)?;
+                select(&all_keys(api.consensus.tables())?, decision, wanted)?;
             }
             return Ok(api.answer(KeyChanges { changed: changed.iter().map(view).collect(), contested: Vec::new() }));
         }
     }
-    let Selected { keys: selected, contested } = match choose(&all_keys(api.truth.tables())?, decision, wanted) {
+    let Selected { keys: selected, contested } = match choose(&all_keys(api.consensus.tables())?, decision, wanted) {
         Ok(selected) => selected,
         Err(refusal) if refusal.0.code == ApiErrorCode::Invalid => return Err(refusal),
         Err(refusal) => {

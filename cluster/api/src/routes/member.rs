@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 fn admin<'a>(api: &'a Api, operator: &Operator) -> MemberAdmin<'a> {
     let actor = Some(operator.actor());
-    MemberAdmin { truth: &api.truth, files: &api.files, presence: &api.presence, actor }
+    MemberAdmin { consensus: &api.consensus, files: &api.files, presence: &api.presence, actor }
 }
 
 /// `POST /v1/cluster/members`
@@ -70,13 +70,13 @@ pub async fn rotate(
     name: RequestName,
 ) -> Answered<SecretsView> {
     let name = name.bind(&api, &operator, "secret.rotate", &())?;
-    let before = api.truth.tables().secrets()?;
+    let before = api.consensus.tables().secrets()?;
     let committed = api.propose(&operator, Command::Secret(SecretCommand::Want { epoch: before.epoch }), name).await?;
     committed.applied?;
     tracing::info!(epoch = before.epoch, operator = operator.name, "the state secret is to be changed");
     let deadline = api.io.clock.monotonic() + ROTATE_WITHIN.min(api.left());
     loop {
-        let now = api.truth.tables().secrets()?;
+        let now = api.consensus.tables().secrets()?;
         if now.epoch >= now.wanted || api.io.clock.monotonic() >= deadline {
             return Ok(api.answer(secrets_view(&api)?));
         }
@@ -95,14 +95,14 @@ pub async fn stop(Shared(api): Shared<Arc<Api>>, Extension(operator): Extension<
 fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
     let master_list = api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
-    let secrets = api.truth.tables().secrets()?;
-    let own = api.truth.own_secret();
-    let holds = |id| if id == api.truth.id() { own } else { api.truth.secret_of(id) } == Some(secrets.epoch);
+    let secrets = api.consensus.tables().secrets()?;
+    let own = api.consensus.own_secret();
+    let holds = |id| if id == api.consensus.id() { own } else { api.consensus.secret_of(id) } == Some(secrets.epoch);
     let (holders, missing): (Vec<_>, Vec<_>) =
         master_list.masters.iter().map(|master| master.id).partition(|id| holds(*id));
     let names = |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&master_list), id)).collect();
 
-    let accusations = sharing::accusations(&api.truth)
+    let accusations = sharing::accusations(&api.consensus)
         .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
     let wrong_dealers = accusations
         .iter()

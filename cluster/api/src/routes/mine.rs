@@ -48,7 +48,7 @@ pub async fn list(
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     let target = wanted.target();
-    let tables = Arc::clone(api.truth.tables());
+    let tables = Arc::clone(api.consensus.tables());
     let sight = operator.sight.clone();
     let select = move || {
         let mut budget = Budget::full();

@@ -71,7 +71,7 @@ pub async fn show(
 fn view(api: &Api, master_list: Option<&MasterList>, ordinal: Ordinal, id: MinionId) -> MinionView {
     let whereabouts = api.presence.where_is(&id);
     MinionView {
-        cloned: api.truth.tables().cloned_since(&id),
+        cloned: api.consensus.tables().cloned_since(&id),
         storage_error: whereabouts.trouble,
         fanout_error: whereabouts.fanout_error,
         congestion_refusal: whereabouts.congestion_refusal,

@@ -55,7 +55,7 @@ use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::truth::{Committed, ProposeRequest, Truth};
+use saltern_consensus::handle::{Committed, ProposeRequest, Consensus};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::presence::history::History;
 use saltern_delivery::sessions::Sessions;
@@ -103,7 +103,7 @@ const PROBES_MAX: usize = 16;
 /// Everything that handlers need.
 pub struct Api {
     /// The replicated truth.
-    pub truth: Truth,
+    pub consensus: Consensus,
     /// Revisions of files and pillar.
     pub files: saltern_fileserver::Files,
     /// Where they come from.
@@ -171,7 +171,7 @@ impl Api {
     ) -> Arc<Self> {
         let own_uid = rustix::process::geteuid().as_raw();
         Arc::new(Self {
-            truth: node.truth.clone(),
+            consensus: node.consensus.clone(),
             files: node.files.clone(),
             followers,
             configured_settings: node.configured_settings.clone(),
@@ -189,7 +189,7 @@ impl Api {
             leave: node.asked_to_leave().clone(),
             drill: node.drill.clone(),
             authenticator: Authenticator::new(token, own_uid)
-                .over(Arc::new(node.truth.clone()))
+                .over(Arc::new(node.consensus.clone()))
                 .paced(Arc::clone(&node.io.clock)),
             reports: Reports::in_dir(Arc::clone(&node.io.disk), node.data_dir()),
             history: History::default(),
@@ -209,7 +209,7 @@ impl Api {
 
     /// Counts what is refused, and tells who asked for it.
     pub(crate) fn rejections(&self) -> &Arc<RejectionLog> {
-        self.truth.rejections()
+        self.consensus.rejections()
     }
 
     /// How long the client of the request that is served here still waits.
@@ -226,7 +226,7 @@ impl Api {
         name: RequestId,
     ) -> Result<Committed, HttpError> {
         let write = ProposeRequest::control(command).with_id(name).on_behalf_of(operator.actor()).within(self.left());
-        Ok(self.truth.propose(write).await?)
+        Ok(self.consensus.propose(write).await?)
     }
 
     /// Wraps what a write brought, which this master has applied.
@@ -236,12 +236,12 @@ impl Api {
 
     /// The same for a request that is served elsewhere than in its task.
     fn answer_to<T>(&self, asking: Option<&Asking>, value: T) -> Json<Answer<T>> {
-        let state = self.truth.tables();
+        let state = self.consensus.tables();
         // Time first: it never claims to be later than the revision beside it.
         let (as_of, revision) = (state.time(), state.revision());
         // What a majority confirmed for this very request is not old, whatever became of its leader since.
         let confirmed = asking.is_some_and(Asking::is_confirmed);
-        let stale_ms = if confirmed { None } else { self.truth.quorum().stale_ms };
+        let stale_ms = if confirmed { None } else { self.consensus.quorum().stale_ms };
         Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
     }
 
@@ -271,7 +271,7 @@ impl Api {
         let reading = tokio::task::spawn_blocking(move || {
             // The read goes on after its request has timed out, so it keeps its turn until it ends.
             let _turn = turn;
-            let value = read(&api, api.truth.tables())?;
+            let value = read(&api, api.consensus.tables())?;
             Ok(api.answer_to(asking.as_ref(), value))
         });
         reading.await.unwrap_or_else(|error| {
@@ -282,7 +282,7 @@ impl Api {
 
     /// The newest master list; `None` before the cluster was bootstrapped.
     pub fn master_list(&self) -> Option<MasterList> {
-        let signed = self.truth.tables().master_list()?;
+        let signed = self.consensus.tables().master_list()?;
         signed.peek().inspect_err(|error| tracing::error!(%error, "the master list cannot be read")).ok()
     }
 
@@ -329,7 +329,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
     let guard = |mut handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
         // From the inside out: the caller is known before its deadline runs, and that before its role is looked at.
         if let Some(role) = role {
-            handler = handler.route_layer(from_fn_with_state((role, api.truth.clone()), authorise::require));
+            handler = handler.route_layer(from_fn_with_state((role, api.consensus.clone()), authorise::require));
         }
         if has_deadline {
             handler = handler.route_layer(from_fn_with_state(patience.clone(), deadline));

@@ -91,10 +91,10 @@ pub async fn ask(
     }
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
     let master_list = api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
-    let own = api.truth.id();
+    let own = api.consensus.id();
     let silent =
         if request.ask && request.to.is_some() { super::cluster::probe_members(&api).await.silent } else { Vec::new() };
-    let answering = api.truth.answering();
+    let answering = api.consensus.answering();
     let answers = |id| id == own || (answering.contains(&id) && !silent.contains(&id));
     // Who only looks wants to know how it went, also if the other master has died meanwhile.
     let to = match &request.to {
@@ -139,7 +139,7 @@ enum Found {
 }
 
 fn look(api: &Api, master_list: &MasterList, minion: &MinionId, from: &str, to: Option<MasterId>) -> Found {
-    let Some(ordinal) = api.truth.tables().ordinal_of(minion) else {
+    let Some(ordinal) = api.consensus.tables().ordinal_of(minion) else {
         return Found::Stays("no minion of this name is accepted".into());
     };
     let whereabouts = api.presence.where_is(minion);
@@ -173,11 +173,11 @@ async fn ask_at(
     to: Option<MasterId>,
 ) -> MoveAnswer {
     let ordinals: Vec<Ordinal> = minions.iter().map(|(ordinal, _)| *ordinal).collect();
-    let verdicts: Result<BTreeMap<Ordinal, Dispatch>, String> = if master == api.truth.id() {
+    let verdicts: Result<BTreeMap<Ordinal, Dispatch>, String> = if master == api.consensus.id() {
         Ok(api.sessions.dispatch(&ordinals, to).into_iter().collect())
     } else {
         let request = Request::Dispatch { minions: ordinals, to };
-        match api.truth.mesh().ask(master, Channel::Work, &request, ASK_WITHIN).await {
+        match api.consensus.mesh().ask(master, Channel::Work, &request, ASK_WITHIN).await {
             Ok(Response::Dispatched(verdicts)) => Ok(verdicts.into_iter().collect()),
             Ok(Response::Failed(cause)) => Err(cause),
             Ok(_) => Err("it answered something else".into()),

@@ -58,7 +58,7 @@ pub async fn label(
     let change = LabelChange { remove: removed.into_keys().collect(), ..change };
     let command = PillarCommand::Label { minion: minion.clone(), change };
     api.propose(&operator, Command::Pillar(command), request).await?.applied?;
-    Ok(api.answer(api.truth.tables().labels(&minion)?))
+    Ok(api.answer(api.consensus.tables().labels(&minion)?))
 }
 
 /// `GET /v1/secrets`
@@ -87,11 +87,11 @@ pub async fn set_secret(
 
     let gone =
         || HttpError::new(ApiErrorCode::Conflict, format!("the secret {name} has been deleted since: set it again"));
-    let held = api.truth.tables().sealed_secret(&name)?.ok_or_else(gone)?;
+    let held = api.consensus.tables().sealed_secret(&name)?.ok_or_else(gone)?;
     if let Some(value) = &value
         && held.record.set != committed.time
     {
-        let opened = DataKeys::of(api.truth.tables(), &api.credentials.ring).and_then(|keys| keys.open(&held));
+        let opened = DataKeys::of(api.consensus.tables(), &api.credentials.ring).and_then(|keys| keys.open(&held));
         if *opened.map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))? != *value {
             let message = format!(
                 "the secret {name} has another value: this request id was already used for a different value, or the secret was \
@@ -119,13 +119,13 @@ pub async fn delete_secret(
 
 async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
-    api.truth.confirm(FRESH_TIMEOUT.min(api.left())).await?;
+    api.consensus.confirm(FRESH_TIMEOUT.min(api.left())).await?;
     // A master that was just removed still knows the state secret in force.
-    let state_secret = api.truth.tables().secrets()?;
+    let state_secret = api.consensus.tables().secrets()?;
     if state_secret.wanted > state_secret.epoch {
         return Err(HttpError::new(ApiErrorCode::Busy, "the state secret is being changed: try again"));
     }
-    let keys = DataKeys::of(api.truth.tables(), &api.credentials.ring)
+    let keys = DataKeys::of(api.consensus.tables(), &api.credentials.ring)
         .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
     Ok(keys.seal(value, &*api.io.entropy))
 }

@@ -28,12 +28,12 @@ pub async fn foretell(Shared(api): Shared<Arc<Api>>, _: Fresh, Query(asked): Que
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
-        let members = duty::members(&api.truth, &master_list, |id| api.presence.sessions_of(id).unwrap_or(0));
+        let members = duty::members(&api.consensus, &master_list, |id| api.presence.sessions_of(id).unwrap_or(0));
         let cluster = Cluster {
             members: &members,
-            leader: api.truth.quorum().leader,
-            latencies: &duty::pairs(&api.truth),
-            timing: api.truth.timing(),
+            leader: api.consensus.quorum().leader,
+            latencies: &duty::pairs(&api.consensus),
+            timing: api.consensus.timing(),
             preferred_region: &state.settings().preferred_region,
         };
         let mut foretold =

@@ -29,16 +29,16 @@ pub async fn save(
     Extension(operator): Extension<Operator>,
 ) -> Result<Response, HttpError> {
     let place = place(&api)?;
-    api.truth.confirm(CONFIRM_TIMEOUT).await?;
+    api.consensus.confirm(CONFIRM_TIMEOUT).await?;
     let survey = api.files.survey().await;
-    if survey.status(api.truth.id()).is_some_and(|own| own.missing > own.lost && own.error.is_some()) {
+    if survey.status(api.consensus.id()).is_some_and(|own| own.missing > own.lost && own.error.is_some()) {
         let message = "this master lacks revisions of files that belong into a backup: ask another master";
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
     api.note(&operator, "snapshot.save", &api.credentials.name, None).await;
-    tracing::info!(operator = operator.name, revision = %api.truth.revision(), "writing an archive for an operator");
+    tracing::info!(operator = operator.name, revision = %api.consensus.revision(), "writing an archive for an operator");
     let (sender, receiver) = mpsc::channel(SECTIONS_QUEUED_MAX);
-    let disk_work = api.truth.group().machine().disk_work().clone();
+    let disk_work = api.consensus.group().machine().disk_work().clone();
     let working = Arc::clone(&api);
     // Ends with its receiver, which is the answer's body, or with the master.
     api.tasks.spawn(async move {

@@ -18,7 +18,7 @@ pub async fn whoami(
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<WhoAmI> {
-    let held = operator.token.and_then(|id| api.truth.tables().token(id));
+    let held = operator.token.and_then(|id| api.consensus.tables().token(id));
     let grant = held.as_ref().map(|held| held.record.grant.clone());
     let grant = grant.unwrap_or(Grant::of(operator.role));
     let expires = held.map(|held| held.record.expires);
@@ -51,7 +51,7 @@ pub async fn create(
     };
     let command = AccessCommand::Create { id, public_key, name: request.name.clone(), grant, ttl_ms: request.ttl_ms };
     api.propose(&operator, Command::Access(command), name).await?.applied?;
-    let Some(held) = api.truth.tables().token(id) else {
+    let Some(held) = api.consensus.tables().token(id) else {
         // This request already made a token, but the client missed the answer: the secret is lost.
         let message = format!(
             "this request made the token {:?} before, and its secret is lost: revoke that one, and ask under a new request id",
@@ -71,7 +71,7 @@ pub async fn revoke(
     name: RequestName,
 ) -> Answered<TokenRecord> {
     let name = name.bind(&api, &operator, "token.revoke", &which)?;
-    let record = find(api.truth.tables(), &which)?;
+    let record = find(api.consensus.tables(), &which)?;
     api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name).await?.applied?;
     tracing::info!(token = %record.id, name = record.name, operator = operator.name, "revoked an API token");
     Ok(api.answer(record))

@@ -15,7 +15,7 @@ pub(super) fn collect(
     configured: &BTreeMap<MasterId, ConfiguredSettings>,
     reachable: &BTreeSet<MasterId>,
 ) -> Vec<ClusterWarning> {
-    let settings = api.truth.tables().settings();
+    let settings = api.consensus.tables().settings();
     let mut warnings = Vec::new();
 
     for unwatched in api.followers.unwatched_roots(reachable) {

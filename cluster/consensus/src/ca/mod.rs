@@ -18,7 +18,7 @@ pub mod sharing;
 pub mod signing;
 
 use crate::pki::signer::CaError;
-use crate::truth::ProposeError;
+use crate::handle::ProposeError;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 
 /// No majority of the masters signed.

@@ -18,7 +18,7 @@ use super::signing::{custody, told};
 use crate::mesh::message::{Channel, DealerFault, Request, Response};
 use crate::pki::ring::{Hidden, Keyring};
 use crate::pki::signer::{CaError, in_place};
-use crate::truth::{ProposeRequest, Truth};
+use crate::handle::{ProposeRequest, Consensus};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
@@ -59,9 +59,9 @@ struct Suspects {
 }
 
 impl Suspects {
-    fn read(truth: &Truth) -> Result<Self, CaError> {
-        let accused = accusations(truth)?.iter().map(|accusation| accusation.dealer).collect();
-        Ok(Self { accused, failures: truth.signer().dealer_failures().clone() })
+    fn read(consensus: &Consensus) -> Result<Self, CaError> {
+        let accused = accusations(consensus)?.iter().map(|accusation| accusation.dealer).collect();
+        Ok(Self { accused, failures: consensus.signer().dealer_failures().clone() })
     }
 
     fn contains(&self, dealer: MasterId) -> bool {
@@ -84,9 +84,9 @@ impl Suspects {
 }
 
 /// Returns the reports of wrong dealing that still count: those of witnesses that have not been removed.
-pub fn accusations(truth: &Truth) -> Result<Vec<Accusation>, CaError> {
-    let master_list = in_place(truth.tables())?;
-    let mut accusations = custody(truth)?.accusations;
+pub fn accusations(consensus: &Consensus) -> Result<Vec<Accusation>, CaError> {
+    let master_list = in_place(consensus.tables())?;
+    let mut accusations = custody(consensus)?.accusations;
     accusations.retain(|accusation| master_list.master(accusation.witness).is_some());
     Ok(accusations)
 }
@@ -111,18 +111,18 @@ fn is_called_for(holders: &[MasterId], voters: &BTreeSet<MasterId>, listed: &BTr
 }
 
 /// Has exactly those of `voters` hold shares that are in the master list, as far as they answer. Call it at the leader.
-pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(), CaError> {
-    let (reachable, master_list) = (truth.reachable(), in_place(truth.tables())?);
+pub async fn share_among(consensus: &Consensus, voters: &BTreeSet<MasterId>) -> Result<(), CaError> {
+    let (reachable, master_list) = (consensus.reachable(), in_place(consensus.tables())?);
     let wanted: BTreeSet<MasterId> = voters.iter().copied().filter(|id| master_list.master(*id).is_some()).collect();
     let lost = |held: &Holders| -> BTreeSet<MasterId> {
-        reachable.iter().copied().filter(|id| truth.signer().lost_share(*id) == Some(held.number)).collect()
+        reachable.iter().copied().filter(|id| consensus.signer().lost_share(*id) == Some(held.number)).collect()
     };
-    let held = custody(truth)?.holders;
+    let held = custody(consensus)?.holders;
     if !is_due(&held, &wanted, &reachable, &lost(&held)) {
         return Ok(());
     }
-    truth.confirm(CONFIRM_WITHIN).await?;
-    let held = custody(truth)?.holders;
+    consensus.confirm(CONFIRM_WITHIN).await?;
+    let held = custody(consensus)?.holders;
     let lost = lost(&held);
     if !is_due(&held, &wanted, &reachable, &lost) {
         return Ok(());
@@ -134,10 +134,10 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
     if candidates.len() < need {
         return Err(CaError::Unavailable(format!("{} holders of the CA's key answer and {need} are needed", candidates.len())));
     }
-    let dealers = Suspects::read(truth)?.choose_dealers(&candidates, &wanted, need);
-    let (sharing, commitments) = begin(truth, dealers, wanted.iter().copied().collect()).await?;
+    let dealers = Suspects::read(consensus)?.choose_dealers(&candidates, &wanted, need);
+    let (sharing, commitments) = begin(consensus, dealers, wanted.iter().copied().collect()).await?;
 
-    let formed = sharing.holders.iter().map(async |holder| (*holder, form_at(truth, *holder, sharing.number).await));
+    let formed = sharing.holders.iter().map(async |holder| (*holder, form_at(consensus, *holder, sharing.number).await));
     let mut shares = Vec::new();
     let mut failed = Vec::new();
     let mut has_dealer_failed = false;
@@ -149,7 +149,7 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
             Err(FormError::Dealers(faults)) => {
                 for dealer in &sharing.dealers {
                     let Some((_, fault)) = faults.iter().find(|(named, _)| named == dealer) else { continue };
-                    failed.push(note_fault(truth, Accusation { dealer: *dealer, witness: holder }, fault).await);
+                    failed.push(note_fault(consensus, Accusation { dealer: *dealer, witness: holder }, fault).await);
                     has_dealer_failed = true;
                 }
             }
@@ -157,7 +157,7 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
     }
 
     // A dealer must not decide who goes without a share, as long as others can deal in its place.
-    let suspects = Suspects::read(truth)?;
+    let suspects = Suspects::read(consensus)?;
     if has_dealer_failed && candidates.iter().filter(|dealer| !suspects.contains(**dealer)).count() >= need {
         return Err(CaError::Unavailable(format!("the CA's key has to be dealt by other masters ({})", failed.join("; "))));
     }
@@ -170,45 +170,45 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
     }
 
     let masters = shares.len();
-    propose(truth, SecretCommand::Shared { holders: Holders { number, threshold, shares } }).await?;
-    truth.signer().dealer_failures().clear();
+    propose(consensus, SecretCommand::Shared { holders: Holders { number, threshold, shares } }).await?;
+    consensus.signer().dealer_failures().clear();
     tracing::info!(number, masters, threshold, "the CA's key is shared out anew");
     Ok(())
 }
 
 /// Commits a sharing from `dealers` to `holders` to the log, unless it is there already. Returns it with the dealers' commitments.
 async fn begin(
-    truth: &Truth,
+    consensus: &Consensus,
     dealers: Vec<MasterId>,
     holders: Vec<MasterId>,
 ) -> Result<(Sharing, Vec<DealerCommitment>), CaError> {
-    let custody = custody(truth)?;
+    let custody = custody(consensus)?;
 
     // An interrupted sharing is resumed: a holder that already has its share gives the same answer. The dealers are asked again,
     // because a former leader may have logged commitments that they never made.
     if let Some(sharing) = &custody.sharing
         && sharing.dealers == dealers
         && sharing.holders == holders
-        && collect_commitments(truth, &custody.holders, sharing).await? == custody.commitments
+        && collect_commitments(consensus, &custody.holders, sharing).await? == custody.commitments
     {
         return Ok((sharing.clone(), custody.commitments));
     }
 
     let number = custody.next_number();
     let sharing = Sharing::new(number, dealers.clone(), holders.clone());
-    let commitments = collect_commitments(truth, &custody.holders, &sharing).await?;
-    propose(truth, SecretCommand::Share { dealers, holders, number, commitments: commitments.clone() }).await?;
+    let commitments = collect_commitments(consensus, &custody.holders, &sharing).await?;
+    propose(consensus, SecretCommand::Share { dealers, holders, number, commitments: commitments.clone() }).await?;
     Ok((sharing, commitments))
 }
 
 /// Asks each dealer of `sharing` for its commitment, and checks that against the dealer's share in `held`.
 async fn collect_commitments(
-    truth: &Truth,
+    consensus: &Consensus,
     held: &Holders,
     sharing: &Sharing,
 ) -> Result<Vec<DealerCommitment>, CaError> {
     let asked =
-        sharing.dealers.iter().map(async |dealer| (*dealer, commit_at(truth, *dealer, held.number, sharing).await));
+        sharing.dealers.iter().map(async |dealer| (*dealer, commit_at(consensus, *dealer, held.number, sharing).await));
 
     let mut commitments = Vec::new();
     let mut failed = Vec::new();
@@ -221,22 +221,22 @@ async fn collect_commitments(
             Ok(_) => DealerFault::Wrong,
             Err(cause) => DealerFault::Unavailable(cause),
         };
-        failed.push(note_fault(truth, Accusation { dealer, witness: truth.id() }, &fault).await);
+        failed.push(note_fault(consensus, Accusation { dealer, witness: consensus.id() }, &fault).await);
     }
     if failed.is_empty() { Ok(commitments) } else { Err(CaError::Unavailable(failed.join("; "))) }
 }
 
 /// Counts a failure against a dealer, and reports the dealer in the log if it dealt wrongly. Returns the failure in words.
-async fn note_fault(truth: &Truth, accusation: Accusation, fault: &DealerFault) -> String {
+async fn note_fault(consensus: &Consensus, accusation: Accusation, fault: &DealerFault) -> String {
     let Accusation { dealer, witness } = accusation;
-    *truth.signer().dealer_failures().entry(dealer).or_default() += 1;
+    *consensus.signer().dealer_failures().entry(dealer).or_default() += 1;
 
     match fault {
         DealerFault::Unavailable(cause) => format!("master {witness} got nothing from the dealer {dealer}: {cause}"),
         DealerFault::Wrong => {
-            if Suspects::read(truth).is_ok_and(|suspects| !suspects.accused.contains(&dealer)) {
+            if Suspects::read(consensus).is_ok_and(|suspects| !suspects.accused.contains(&dealer)) {
                 tracing::warn!(%dealer, %witness, "a master dealt a wrong part of the CA's key: see `saltern doctor`");
-                if let Err(error) = propose(truth, SecretCommand::Accuse(accusation)).await {
+                if let Err(error) = propose(consensus, SecretCommand::Accuse(accusation)).await {
                     let cause = error.to_string();
                     tracing::warn!(%dealer, cause, "the report of a wrong part is not in the audit log");
                 }
@@ -246,12 +246,12 @@ async fn note_fault(truth: &Truth, accusation: Accusation, fault: &DealerFault) 
     }
 }
 
-async fn commit_at(truth: &Truth, dealer: MasterId, from: u64, sharing: &Sharing) -> Result<DealerCommitment, String> {
-    if dealer == truth.id() {
-        return commit_here(truth, from, sharing).await.map_err(|error| error.to_string());
+async fn commit_at(consensus: &Consensus, dealer: MasterId, from: u64, sharing: &Sharing) -> Result<DealerCommitment, String> {
+    if dealer == consensus.id() {
+        return commit_here(consensus, from, sharing).await.map_err(|error| error.to_string());
     }
     let request = Request::CommitToSharing { from, sharing: sharing.clone() };
-    match truth.mesh().ask(dealer, Channel::Work, &request, DEAL_WITHIN).await {
+    match consensus.mesh().ask(dealer, Channel::Work, &request, DEAL_WITHIN).await {
         Ok(Response::DealerCommitment(commitment)) => Ok(commitment),
         other => Err(told(other)),
     }
@@ -260,23 +260,23 @@ async fn commit_at(truth: &Truth, dealer: MasterId, from: u64, sharing: &Sharing
 /// Commits to the polynomial from which this master would deal its share of the sharing `from` in `sharing`.
 ///
 /// A commitment reveals no secret, so any master may ask. Fails if `from` is not in force, or if this master has lost its share.
-pub async fn commit_here(truth: &Truth, from: u64, sharing: &Sharing) -> Result<DealerCommitment, CaError> {
+pub async fn commit_here(consensus: &Consensus, from: u64, sharing: &Sharing) -> Result<DealerCommitment, CaError> {
     if sharing.dealers.len().max(sharing.holders.len()).max(usize::from(sharing.threshold)) > MASTERS_MAX {
         return Err(CaError::Rejected(format!("a sharing of the CA's key is among at most {MASTERS_MAX} masters")));
     }
-    truth.confirm(CONFIRM_WITHIN).await?;
-    let held = custody(truth)?.holders;
+    consensus.confirm(CONFIRM_WITHIN).await?;
+    let held = custody(consensus)?.holders;
     if held.number != from {
         return Err(CaError::Rejected(format!("the sharing {} of the CA's key is in force, not {from}", held.number)));
     }
 
-    Ok(DealerCommitment::new(&own_share(truth, &held)?, truth.id(), &as_dealt(sharing)))
+    Ok(DealerCommitment::new(&own_share(consensus, &held)?, consensus.id(), &as_dealt(sharing)))
 }
 
 /// Returns this master's share, unless it is damaged: a damaged share must not make its holder look hostile.
-fn own_share(truth: &Truth, held: &Holders) -> Result<Share, CaError> {
-    let share = truth.signer().share(held.number)?;
-    if held.share_of(truth.id()) != Some(share.public_key()) {
+fn own_share(consensus: &Consensus, held: &Holders) -> Result<Share, CaError> {
+    let share = consensus.signer().share(held.number)?;
+    if held.share_of(consensus.id()) != Some(share.public_key()) {
         return Err(CaError::Share(format!("this master's share of the sharing {} is damaged", held.number)));
     }
     Ok(share)
@@ -288,16 +288,16 @@ fn as_dealt(sharing: &Sharing) -> Sharing {
     Sharing { threshold, ..sharing.clone() }
 }
 
-async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), CaError> {
-    let committed = truth.propose(ProposeRequest::control(Command::Secret(command))).await;
+async fn propose(consensus: &Consensus, command: SecretCommand) -> Result<(), CaError> {
+    let committed = consensus.propose(ProposeRequest::control(Command::Secret(command))).await;
     committed?.applied.map(drop).map_err(|refused| CaError::Rejected(refused.to_string()))
 }
 
-async fn form_at(truth: &Truth, holder: MasterId, number: u64) -> Result<PublicKey, FormError> {
-    if holder == truth.id() {
-        return form_here(truth, number).await;
+async fn form_at(consensus: &Consensus, holder: MasterId, number: u64) -> Result<PublicKey, FormError> {
+    if holder == consensus.id() {
+        return form_here(consensus, number).await;
     }
-    match truth.mesh().ask(holder, Channel::Work, &Request::FormShare { number }, FORM_WITHIN).await {
+    match consensus.mesh().ask(holder, Channel::Work, &Request::FormShare { number }, FORM_WITHIN).await {
         Ok(Response::ShareFormed(public)) => Ok(public),
         Ok(Response::DealersFailed(faults)) => Err(FormError::Dealers(faults)),
         other => Err(FormError::Holder(told(other))),
@@ -305,14 +305,14 @@ async fn form_at(truth: &Truth, holder: MasterId, number: u64) -> Result<PublicK
 }
 
 /// Gathers this master's share of the sharing `number`, and answers its public half once it is on disk.
-pub async fn form_here(truth: &Truth, number: u64) -> Result<PublicKey, FormError> {
-    if let Ok(held) = truth.signer().share(number) {
+pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, FormError> {
+    if let Ok(held) = consensus.signer().share(number) {
         return Ok(held.public_key());
     }
-    let (sharing, custody) = under_way(truth, number).await.map_err(|error| FormError::Holder(error.to_string()))?;
+    let (sharing, custody) = under_way(consensus, number).await.map_err(|error| FormError::Holder(error.to_string()))?;
 
     let dealers = sharing.dealers.iter().zip(&custody.commitments);
-    let asked = dealers.map(|(dealer, commitment)| fetch_part(truth, *dealer, number, commitment));
+    let asked = dealers.map(|(dealer, commitment)| fetch_part(consensus, *dealer, number, commitment));
     let mut parts = Vec::new();
     let mut faults = Vec::new();
     for (dealer, answer) in sharing.dealers.iter().zip(futures::future::join_all(asked).await) {
@@ -326,10 +326,10 @@ pub async fn form_here(truth: &Truth, number: u64) -> Result<PublicKey, FormErro
     }
 
     let share = Share::add_up(&parts);
-    let (shares, bytes) = (Arc::clone(truth.signer().shares()), share.to_bytes());
+    let (shares, bytes) = (Arc::clone(consensus.signer().shares()), share.to_bytes());
     let in_force = custody.holders.number;
     let keep = move || keep_share(&shares, in_force, number, &bytes);
-    let kept = truth.group().machine().disk_work().run(keep).await;
+    let kept = consensus.group().machine().disk_work().run(keep).await;
     kept.and_then(|kept| kept)
         .map_err(|error| FormError::Holder(format!("a share of the CA's key cannot be kept on disk: {error}")))?;
     Ok(share.public_key())
@@ -337,20 +337,20 @@ pub async fn form_here(truth: &Truth, number: u64) -> Result<PublicKey, FormErro
 
 /// Asks `dealer` for this master's part of the sharing `number`, and checks the part against the dealer's `commitment`.
 async fn fetch_part(
-    truth: &Truth,
+    consensus: &Consensus,
     dealer: MasterId,
     number: u64,
     commitment: &DealerCommitment,
 ) -> Result<Share, DealerFault> {
-    let part = if dealer == truth.id() {
-        deal_here(truth, dealer, number).await.map_err(|error| DealerFault::Unavailable(error.to_string()))?
+    let part = if dealer == consensus.id() {
+        deal_here(consensus, dealer, number).await.map_err(|error| DealerFault::Unavailable(error.to_string()))?
     } else {
-        match truth.mesh().ask(dealer, Channel::Work, &Request::DealPart { number }, DEAL_WITHIN).await {
+        match consensus.mesh().ask(dealer, Channel::Work, &Request::DealPart { number }, DEAL_WITHIN).await {
             Ok(Response::Part(Hidden(part))) => Share::from_bytes(&part).map_err(|_| DealerFault::Wrong)?,
             other => return Err(DealerFault::Unavailable(told(other))),
         }
     };
-    if commitment.fits_part(truth.id(), &part) { Ok(part) } else { Err(DealerFault::Wrong) }
+    if commitment.fits_part(consensus.id(), &part) { Ok(part) } else { Err(DealerFault::Wrong) }
 }
 
 /// Keeps the share of the sharing `number`, and erases those of sharings that were given up before it. A later one may have been
@@ -361,23 +361,23 @@ fn keep_share(shares: &Keyring, in_force: u64, number: u64, share: &Zeroizing<[u
 }
 
 /// What `holder` is given of this master's share.
-pub async fn deal_here(truth: &Truth, holder: MasterId, number: u64) -> Result<Share, CaError> {
-    let (sharing, custody) = under_way(truth, number).await?;
-    if !sharing.dealers.contains(&truth.id()) || !sharing.holders.contains(&holder) {
+pub async fn deal_here(consensus: &Consensus, holder: MasterId, number: u64) -> Result<Share, CaError> {
+    let (sharing, custody) = under_way(consensus, number).await?;
+    if !sharing.dealers.contains(&consensus.id()) || !sharing.holders.contains(&holder) {
         return Err(CaError::Rejected(format!("the sharing {number} is not between this master and {holder}")));
     }
-    let masters = in_place(truth.tables())?.masters;
+    let masters = in_place(consensus.tables())?.masters;
     let listed = masters.iter().filter(|record| record.role == Role::Voter).map(|record| record.id).collect();
-    if !is_called_for(&sharing.holders, &truth.group().leader_state().voters, &listed) {
+    if !is_called_for(&sharing.holders, &consensus.group().leader_state().voters, &listed) {
         return Err(CaError::Rejected(format!("the holders of the sharing {number} are not the voters that this master knows")));
     }
-    Ok(own_share(truth, &custody.holders)?.part_for(truth.id(), holder, &as_dealt(&sharing)))
+    Ok(own_share(consensus, &custody.holders)?.part_for(consensus.id(), holder, &as_dealt(&sharing)))
 }
 
 /// Returns the sharing `number` if it is under way, with the custody as it was at the same point of the log.
-async fn under_way(truth: &Truth, number: u64) -> Result<(Sharing, Custody), CaError> {
-    truth.confirm(CONFIRM_WITHIN).await?;
-    let custody = custody(truth)?;
+async fn under_way(consensus: &Consensus, number: u64) -> Result<(Sharing, Custody), CaError> {
+    consensus.confirm(CONFIRM_WITHIN).await?;
+    let custody = custody(consensus)?;
     match custody.sharing.clone() {
         Some(sharing) if sharing.number == number => Ok((sharing, custody)),
         Some(_) | None => Err(CaError::Rejected(format!("the sharing {number} of the CA's key is over, or was replaced by another one"))),
@@ -385,18 +385,18 @@ async fn under_way(truth: &Truth, number: u64) -> Result<(Sharing, Custody), CaE
 }
 
 /// Notes whether this master has lost its share. The leader reads that in its next probe, and shares the key out anew.
-pub fn check_own_share(truth: &Truth) {
-    let Ok(Custody { holders, .. }) = custody(truth) else { return };
-    let held = truth.signer().share(holders.number).ok().map(|share| share.public_key());
-    let is_lost = holders.share_of(truth.id()).is_some_and(|public| held != Some(public));
-    truth.signer().handle_lost_share(truth.id(), is_lost.then_some(holders.number));
+pub fn check_own_share(consensus: &Consensus) {
+    let Ok(Custody { holders, .. }) = custody(consensus) else { return };
+    let held = consensus.signer().share(holders.number).ok().map(|share| share.public_key());
+    let is_lost = holders.share_of(consensus.id()).is_some_and(|public| held != Some(public));
+    consensus.signer().handle_lost_share(consensus.id(), is_lost.then_some(holders.number));
 }
 
 /// Erases shares that are in force no more.
-pub async fn forget_old(truth: &Truth) {
-    let Ok(custody) = custody(truth) else { return };
-    let (shares, number) = (Arc::clone(truth.signer().shares()), custody.holders.number);
-    let forgotten = truth.group().machine().disk_work().run(move || shares.retain(&|held| held >= number)).await;
+pub async fn forget_old(consensus: &Consensus) {
+    let Ok(custody) = custody(consensus) else { return };
+    let (shares, number) = (Arc::clone(consensus.signer().shares()), custody.holders.number);
+    let forgotten = consensus.group().machine().disk_work().run(move || shares.retain(&|held| held >= number)).await;
     if let Err(error) = forgotten.and_then(|forgotten| forgotten) {
         tracing::warn!(%error, "an old share of the CA's key is still on the disk; trying again");
     }

@@ -5,7 +5,7 @@ use super::Replica;
 use crate::ca::Unsigned;
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Observer, Subscribers};
-use crate::truth::{Committed, ProposeError, ProposeRequest, Quorum};
+use crate::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};

@@ -1,6 +1,6 @@
 //! What sessions, publishing and watching need of the replicated truth, and nothing more.
 //!
-//! [`crate::truth::Truth`] is the real one. The trait stands here so that their tests run against a truth of one master,
+//! [`crate::handle::Consensus`] is the real one. The trait stands here so that their tests run against a truth of one master,
 //! which really applies every command to a store, without Raft and its clocks.
 
 #[cfg(feature = "testing")]
@@ -9,7 +9,7 @@ pub mod memory;
 use crate::ca::Unsigned;
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Filter, Observer};
-use crate::truth::{Committed, ProposeError, ProposeRequest, Quorum, Truth};
+use crate::handle::{Committed, ProposeError, ProposeRequest, Quorum, Consensus};
 use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::crypto::Signature;
 use saltern_wire::{LogicalTime, MasterId, Revision};
@@ -53,22 +53,22 @@ pub trait Replica: Send + Sync + 'static {
     async fn confirm(&self, within: Duration) -> Result<Revision, ProposeError>;
     /// Writes a command to the log, and waits until this master has applied it.
     ///
-    /// Fails as [`Truth::propose`] does.
+    /// Fails as [`Consensus::propose`] does.
     async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError>;
 }
 
 #[async_trait::async_trait]
-impl Replica for Truth {
+impl Replica for Consensus {
     fn id(&self) -> MasterId {
-        Truth::id(self)
+        Consensus::id(self)
     }
 
     fn tables(&self) -> &Arc<Tables> {
-        Truth::tables(self)
+        Consensus::tables(self)
     }
 
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
-        Truth::subscribe(self)
+        Consensus::subscribe(self)
     }
 
     fn subscribe_to(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
@@ -80,15 +80,15 @@ impl Replica for Truth {
     }
 
     fn revision(&self) -> Revision {
-        Truth::revision(self)
+        Consensus::revision(self)
     }
 
     fn quorum(&self) -> Quorum {
-        Truth::quorum(self)
+        Consensus::quorum(self)
     }
 
     fn now(&self) -> LogicalTime {
-        Truth::now(self)
+        Consensus::now(self)
     }
 
     fn quarantined(&self) -> Option<broadcast::Receiver<(MasterId, String)>> {
@@ -104,10 +104,10 @@ impl Replica for Truth {
     }
 
     async fn confirm(&self, within: Duration) -> Result<Revision, ProposeError> {
-        Truth::confirm(self, within).await
+        Consensus::confirm(self, within).await
     }
 
     async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
-        Truth::propose(self, request).await
+        Consensus::propose(self, request).await
     }
 }

@@ -25,7 +25,7 @@ use roaring::RoaringBitmap;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{Committed, ProposeError, ProposeRequest};
+use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest};
 use saltern_store::StoreError;
 use saltern_store::command::{Command, MineAffirmation, MineCommand, CommandError, Reply};
 use saltern_wire::io::Clock;

@@ -5,7 +5,7 @@
 
 use crate::inbox::{Asker, late, settle, unreadable};
 use crate::sessions::Shared;
-use saltern_consensus::truth::ProposeRequest;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, MinionCommand};
 use saltern_wire::cast;
 use saltern_wire::job::ReturnPart;

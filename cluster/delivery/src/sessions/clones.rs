@@ -6,7 +6,7 @@
 use super::roster::SendQueue;
 use crate::inbox::settle;
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::ProposeRequest;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::MinionId;
 use saltern_wire::agent::AgentReport;

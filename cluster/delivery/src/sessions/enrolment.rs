@@ -4,7 +4,7 @@
 
 use super::roster::SendQueue;
 use super::{RETRY_AFTER_MS, Shared};
-use saltern_consensus::truth::ProposeRequest;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::PublicKey;

@@ -13,7 +13,7 @@
 use super::{Sessions, standby};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
@@ -107,23 +107,23 @@ impl Peers {
 }
 
 /// Watches the other masters for the sessions that wait here, and calls minions home, until `stop`.
-pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
+pub async fn follow(consensus: Consensus, sessions: Sessions, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
-        ((), ()) = async { tokio::join!(watch(&truth, &sessions), call_home(&truth, &sessions)) } => {}
+        ((), ()) = async { tokio::join!(watch(&consensus, &sessions), call_home(&consensus, &sessions)) } => {}
     }
 }
 
-async fn watch(truth: &Truth, sessions: &Sessions) {
+async fn watch(consensus: &Consensus, sessions: &Sessions) {
     let mut peers = Peers::default();
     loop {
-        let missed_probe = truth.missed_probe();
-        let mut listed = truth.mesh().listed();
-        listed.remove(&truth.id());
-        let (sure, now) = (truth.quorum().contact, truth.clock().monotonic());
-        let steps = peers.handle_look(&listed, &truth.answering(), sure, now);
+        let missed_probe = consensus.missed_probe();
+        let mut listed = consensus.mesh().listed();
+        listed.remove(&consensus.id());
+        let (sure, now) = (consensus.quorum().contact, consensus.clock().monotonic());
+        let steps = peers.handle_look(&listed, &consensus.answering(), sure, now);
         let asked = steps.iter().filter_map(|step| match step {
-            Step::Ask(id) => Some(async move { (*id, answers(truth, *id).await) }),
+            Step::Ask(id) => Some(async move { (*id, answers(consensus, *id).await) }),
             Step::Tell(_) => None,
         });
         for (id, answered) in futures::future::join_all(asked).await {
@@ -134,16 +134,16 @@ async fn watch(truth: &Truth, sessions: &Sessions) {
                 tell(sessions, *peer, now);
             }
         }
-        let pause = if listed.is_subset(&truth.answering()) { period::IDLE } else { LOOK_EVERY };
+        let pause = if listed.is_subset(&consensus.answering()) { period::IDLE } else { LOOK_EVERY };
         tokio::select! {
-            () = truth.next_period(pause) => {}
+            () = consensus.next_period(pause) => {}
             () = missed_probe => {}
         }
     }
 }
 
-async fn answers(truth: &Truth, id: MasterId) -> bool {
-    let reply = truth.mesh().ask(id, Channel::Control, &Request::Probe, DENY_WITHIN).await;
+async fn answers(consensus: &Consensus, id: MasterId) -> bool {
+    let reply = consensus.mesh().ask(id, Channel::Control, &Request::Probe, DENY_WITHIN).await;
     matches!(reply, Ok(Response::Probe { .. }))
 }
 
@@ -163,19 +163,19 @@ fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
 }
 
 /// Calls minions home that would rather be here, once this master has been well for long enough.
-async fn call_home(truth: &Truth, sessions: &Sessions) {
+async fn call_home(consensus: &Consensus, sessions: &Sessions) {
     let mut asked: BTreeMap<PublicKey, Duration> = BTreeMap::new();
-    let mut last = truth.clock().monotonic();
+    let mut last = consensus.clock().monotonic();
     let (mut budget, mut called) = (0.0_f64, 0);
     loop {
-        truth.next_period(if called > 0 { LOOK_EVERY } else { period::IDLE }).await;
-        let now = truth.clock().monotonic();
-        let settings = truth.tables().settings();
+        consensus.next_period(if called > 0 { LOOK_EVERY } else { period::IDLE }).await;
+        let now = consensus.clock().monotonic();
+        let settings = consensus.tables().settings();
         let per_second = f64::from(settings.failback_per_second);
         // What was not used is not saved up for more than a second.
         budget = (budget + per_second * now.saturating_sub(last).as_secs_f64()).min(per_second);
         last = now;
-        if truth.is_draining() || !truth.quorum().fresh {
+        if consensus.is_draining() || !consensus.quorum().fresh {
             continue;
         }
         let after = Duration::from_secs(settings.failback_seconds);
@@ -186,7 +186,7 @@ async fn call_home(truth: &Truth, sessions: &Sessions) {
         // Whole minions: the rest is for the next look.
         let due = standby::homecoming(&standbys, &asked, after, budget as usize, now);
         for (key, standby) in standbys.iter().filter(|(key, _)| due.contains(key)) {
-            let (to, reason) = (Some(truth.id()), MoveReason::Failback);
+            let (to, reason) = (Some(consensus.id()), MoveReason::Failback);
             standby.send_queue.push(Arc::new(ToMinion::Move { to, reason, within_ms: HOME_WITHIN_MS }));
             asked.insert(*key, now);
             budget -= 1.0;

@@ -28,7 +28,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use saltern_consensus::admission::rejections::Reason;
-use saltern_consensus::truth::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
 use saltern_pubsub::channel::Received;
 use saltern_pubsub::serve::{ServedReceiver, ServedSession};
 use saltern_store::command::{Command, KeyCommand};

@@ -46,7 +46,7 @@ impl Jobs {
 mod tests {
     use super::*;
     use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
-    use saltern_consensus::truth::PROPOSE_TIMEOUT;
+    use saltern_consensus::handle::PROPOSE_TIMEOUT;
     use saltern_wire::MinionId;
     use saltern_wire::access::Role;
     use saltern_wire::crypto::Identity;
@@ -55,15 +55,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_job_that_runs_on_thousands_of_minions_can_be_ended() {
-        let truth = MemoryReplica::bootstrap(1).remove(0);
-        let jobs = Jobs::signing_with(truth.replica(), CLUSTER, Arc::new(master_key(1)));
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        let jobs = Jobs::signing_with(consensus.replica(), CLUSTER, Arc::new(master_key(1)));
         // Longer together than the longest target and the longest job.
         let mut running = RoaringBitmap::new();
         for number in 0..6_000_u32 {
             let minion = MinionId::new(format!("{number:06}.a-name-as-data-centres-give-them.test")).expect("an id");
             let mut seed = [0; 32];
             seed[..4].copy_from_slice(&number.to_be_bytes());
-            running.insert(truth.enrol(&minion, &Identity::from_seed(seed)).0);
+            running.insert(consensus.enrol(&minion, &Identity::from_seed(seed)).0);
         }
         let wide = Submit {
             target: Target::glob("*"),
@@ -82,7 +82,7 @@ mod tests {
         let request = RequestId::from_bytes([2; 16]);
         let killed = jobs.kill(opened.jid, running.clone(), actor, request, PROPOSE_TIMEOUT).await;
         let killed = killed.expect("however many there are").0;
-        let asked = truth.replica().tables().job(&killed.jid).expect("readable").expect("open").job;
+        let asked = consensus.replica().tables().job(&killed.jid).expect("readable").expect("open").job;
         assert_eq!(
             (asked.function.as_str(), asked.targets),
             (KILL_JOB, running),

@@ -19,7 +19,7 @@ use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
+use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
 use saltern_store::Tables;
 use saltern_store::command::{Command, JobCommand, CommandError, Reply};
 use saltern_wire::access::{Actor, Denied, Role};

@@ -353,12 +353,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_burst_longer_than_a_subscriber_may_lag_leaves_no_gap() {
-        let truth = MemoryReplica::bootstrap(1).remove(0);
-        let (before, public_key) = (truth.revision().0, master_key(9).public_key());
-        let (newest, mut subscriber) = (Newest::of(&truth), truth.subscribe());
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        let (before, public_key) = (consensus.revision().0, master_key(9).public_key());
+        let (newest, mut subscriber) = (Newest::of(&consensus), consensus.subscribe());
         let submit = |number| {
             let minion = MinionId::new(format!("web-{number}")).expect("an id");
-            truth.apply(Command::Key(KeyCommand::Submit { minion, public_key, source: None }), None).revision.0
+            consensus.apply(Command::Key(KeyCommand::Submit { minion, public_key, source: None }), None).revision.0
         };
         let applied: Vec<_> = (0..1100).map(submit).collect();
         assert!(matches!(subscriber.recv().await, Err(RecvError::Lagged(_))), "the burst was too short");

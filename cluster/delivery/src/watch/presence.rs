@@ -80,8 +80,8 @@ mod tests {
     }
 
     fn events(change: &Change) -> Vec<Event> {
-        let truth = MemoryReplica::bootstrap(1).remove(0);
-        of_change(change, truth.replica().tables(), LogicalTime::ZERO)
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        of_change(change, consensus.replica().tables(), LogicalTime::ZERO)
     }
 
     fn tags(events: &[Event]) -> BTreeMap<&str, usize> {

@@ -69,7 +69,7 @@ impl LargeFiles {
 
     fn begin(&self, id: ObjectId, size: u64) -> io::Result<Plain> {
         // The log is on the same disk.
-        let room = self.files.truth().space().room();
+        let room = self.files.consensus().space().room();
         if room.free_bytes.saturating_sub(size) < room.reserve_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }

@@ -118,9 +118,9 @@ impl FileServer {
     pub async fn answer(&self, minion: &MinionId, call: FileCall) -> Result<FileAnswer, Unserved> {
         match call {
             FileCall::Revisions => {
-                let truth = self.files.truth();
-                truth.confirm(CONFIRM_WITHIN).await.map_err(|error| Unserved::Elsewhere(error.to_string()))?;
-                Ok(FileAnswer::Revisions(truth.tables().revisions()))
+                let consensus = self.files.consensus();
+                consensus.confirm(CONFIRM_WITHIN).await.map_err(|error| Unserved::Elsewhere(error.to_string()))?;
+                Ok(FileAnswer::Revisions(consensus.tables().revisions()))
             }
             FileCall::Read(read) => self.read(read).await.map(FileAnswer::Parts),
             FileCall::Push(push) => {
@@ -165,7 +165,7 @@ impl FileServer {
     }
 
     async fn receive(&self, minion: MinionId, push: Push) -> Result<u64, String> {
-        let quota = self.files.truth().tables().settings().file_recv_bytes_max;
+        let quota = self.files.consensus().tables().settings().file_recv_bytes_max;
         if quota == 0 {
             return Err(
                 "masters take no files from minions: allow it with `saltern config set file_recv_bytes_max BYTES`"
@@ -176,7 +176,7 @@ impl FileServer {
         let limits = received::Limits {
             quota,
             room_bytes: self.files.local(TreeKind::Files).room_bytes(),
-            now: UNIX_EPOCH + Duration::from_micros(self.files.truth().clock().wall_unix_micros()),
+            now: UNIX_EPOCH + Duration::from_micros(self.files.consensus().clock().wall_unix_micros()),
         };
         let stored = tokio::task::spawn_blocking(move || received::store(&dir, &minion, &push, limits)).await;
         stored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())

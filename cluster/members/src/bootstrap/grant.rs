@@ -20,7 +20,7 @@ use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::signer::{CaError, Signable, certificate_of};
 use saltern_consensus::pki::{Bearer, Credentials};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::ProposeRequest;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, MasterCommand, CommandError, Reply};
 use saltern_store::view::JoinedMaster;
 use saltern_wire::access::{Actor, Role};

@@ -7,7 +7,7 @@
 
 use super::{Drill, shared_name};
 use crate::membership::change::MemberAdmin;
-use saltern_consensus::truth::{ProposeRequest, Truth};
+use saltern_consensus::handle::{ProposeRequest, Consensus};
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::Files;
 use saltern_store::command::{Command, KeyCommand};
@@ -29,7 +29,7 @@ const ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
 /// The parts of a master that undoing a drill acts on.
 pub struct Cleanup {
     /// The replicated state.
-    pub truth: Truth,
+    pub consensus: Consensus,
     /// The record of which minions are attached to which master.
     pub presence: Presence,
     /// The file server.
@@ -48,7 +48,7 @@ pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
     let mut left: VecDeque<Left> = VecDeque::new();
     loop {
         tokio::select! {
-            () = cleanup.truth.next_period(LOOK_EVERY) => {}
+            () = cleanup.consensus.next_period(LOOK_EVERY) => {}
             () = stop.cancelled() => return,
         }
         for (drill, undos) in drill.with(super::active_faults::ActiveFaults::take_due) {
@@ -77,16 +77,16 @@ impl Cleanup {
         let actor = Actor { name: format!("drill {}", left.drill), role: Role::Admin, token: None };
         match &left.undo {
             Undo::Undrain { master } => {
-                let (truth, presence) = (&self.truth, &self.presence);
-                let admin = MemberAdmin { truth, files: &self.files, presence, actor: Some(actor) };
+                let (consensus, presence) = (&self.consensus, &self.presence);
+                let admin = MemberAdmin { consensus, files: &self.files, presence, actor: Some(actor) };
                 let change = MemberChange::Undrain;
                 let request = MemberRequest { change, master: master.clone(), master_list: None, dry_run: false };
                 admin.change(&request, left.name()).await.map(drop).map_err(|failure| failure.message)
             }
             Undo::Accept { minion, fingerprint } => {
                 // What was decided a moment ago, at whichever master, counts.
-                self.truth.confirm(ATTEMPT_WITHIN).await.map_err(|error| error.to_string())?;
-                let held = self.truth.tables().key(minion);
+                self.consensus.confirm(ATTEMPT_WITHIN).await.map_err(|error| error.to_string())?;
+                let held = self.consensus.tables().key(minion);
                 if held.is_none_or(|key| key.fingerprint() != *fingerprint || key.state != KeyState::Rejected) {
                     return Ok(());
                 }
@@ -96,7 +96,7 @@ impl Cleanup {
                     .with_id(left.name())
                     .on_behalf_of(actor)
                     .within(ATTEMPT_WITHIN);
-                let proposed = self.truth.propose(write).await;
+                let proposed = self.consensus.propose(write).await;
                 proposed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
             }
         }

@@ -10,7 +10,7 @@
 use super::plan::{Plan, Situation};
 use crate::master_list::{self, PlaceError};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::{Files, Survey};
 use saltern_store::command::CommandError;
@@ -38,7 +38,7 @@ const LEAD_WITHIN: Duration = Duration::from_secs(5);
 /// Who is asked, and what it knows.
 pub struct MemberAdmin<'a> {
     /// Where the change is proposed.
-    pub truth: &'a Truth,
+    pub consensus: &'a Consensus,
     /// Which masters lack revisions of files.
     pub files: &'a Files,
     /// Which minions a change would move.
@@ -50,7 +50,7 @@ pub struct MemberAdmin<'a> {
 impl MemberAdmin<'_> {
     /// Works a change out, and makes it unless only the plan was asked for.
     pub async fn change(&self, request: &MemberRequest, name: RequestId) -> Result<MemberAnswer, ApiError> {
-        self.truth.confirm(CONFIRM_WITHIN).await?;
+        self.consensus.confirm(CONFIRM_WITHIN).await?;
         let master_list = self.master_list()?;
         let plan = self.plan(&master_list, request).await?;
         if request.dry_run {
@@ -76,10 +76,10 @@ impl MemberAdmin<'_> {
 
     /// Who is to lead, and how it went.
     pub async fn transfer(&self, request: &TransferRequest) -> Result<TransferAnswer, ApiError> {
-        self.truth.confirm(CONFIRM_WITHIN).await?;
+        self.consensus.confirm(CONFIRM_WITHIN).await?;
         let master_list = self.master_list()?;
-        let began = self.truth.clock().monotonic();
-        let from = self.truth.quorum().leader.ok_or_else(|| no_leader("no master leads at the moment"))?;
+        let began = self.consensus.clock().monotonic();
+        let from = self.consensus.quorum().leader.ok_or_else(|| no_leader("no master leads at the moment"))?;
         let to = match &request.to {
             Some(wanted) => Some(self.fit_to_lead(&master_list, wanted)?),
             None => None,
@@ -89,10 +89,10 @@ impl MemberAdmin<'_> {
             let to = to.map_or_else(|| "a voter that keeps up".into(), name);
             return Ok(TransferAnswer { from: name(from), to, changed: false, took_ms: 0 });
         }
-        let successor = if from == self.truth.id() {
-            hand_over_here(self.truth, to).await.map_err(|cause| no_leader(&cause))?
+        let successor = if from == self.consensus.id() {
+            hand_over_here(self.consensus, to).await.map_err(|cause| no_leader(&cause))?
         } else {
-            match self.truth.mesh().ask(from, Channel::Work, &Request::HandOver { to }, LEAD_WITHIN).await {
+            match self.consensus.mesh().ask(from, Channel::Work, &Request::HandOver { to }, LEAD_WITHIN).await {
                 Ok(Response::HandingOver(Ok(successor))) => successor,
                 Ok(Response::HandingOver(Err(cause)) | Response::Failed(cause)) => return Err(no_leader(&cause)),
                 Ok(_) => {
@@ -102,8 +102,8 @@ impl MemberAdmin<'_> {
             }
         };
         let led = async {
-            while self.truth.quorum().leader.is_none_or(|leader| leader == from) {
-                self.truth.group().changed(LOOK_EVERY).await;
+            while self.consensus.quorum().leader.is_none_or(|leader| leader == from) {
+                self.consensus.group().changed(LOOK_EVERY).await;
             }
         };
         if tokio::time::timeout(LEAD_WITHIN, led).await.is_err() {
@@ -111,8 +111,8 @@ impl MemberAdmin<'_> {
                 format!("{} was asked to lead and does not yet: look at `saltern cluster status`", name(successor));
             return Err(ApiError::new(ApiErrorCode::Unknown, message));
         }
-        let leader = self.truth.quorum().leader.unwrap_or(successor);
-        let took = self.truth.clock().monotonic().saturating_sub(began);
+        let leader = self.consensus.quorum().leader.unwrap_or(successor);
+        let took = self.consensus.clock().monotonic().saturating_sub(began);
         let took_ms = cast::millis(took);
         Ok(TransferAnswer { from: name(from), to: name(leader), changed: leader != from, took_ms })
     }
@@ -122,10 +122,10 @@ impl MemberAdmin<'_> {
         let record = record.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
         let refuse =
             |cause: &str| Err(ApiError::new(ApiErrorCode::Conflict, format!("{} cannot lead: {cause}", record.name)));
-        if !self.truth.group().leader_state().voters.contains(&record.id) {
+        if !self.consensus.group().leader_state().voters.contains(&record.id) {
             return refuse("it does not vote. Promote it first, or choose another one");
         }
-        if !self.truth.reachable().contains(&record.id) {
+        if !self.consensus.reachable().contains(&record.id) {
             return refuse("it does not answer. Start it, or choose another one");
         }
         if record.state == saltern_wire::master::MasterState::Draining {
@@ -142,7 +142,7 @@ impl MemberAdmin<'_> {
         if request.change == MemberChange::Remove {
             protect_last_copies(&mut plan, &survey);
             let secrets = self
-                .truth
+                .consensus
                 .tables()
                 .sealed_secrets()
                 .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
@@ -154,9 +154,9 @@ impl MemberAdmin<'_> {
     }
 
     fn situation<'a>(&self, master_list: &'a MasterList) -> Situation<'a> {
-        let (status, group) = (self.truth.status(), self.truth.group().leader_state());
+        let (status, group) = (self.consensus.status(), self.consensus.group().leader_state());
         let newest = status.members.iter().filter_map(|member| member.last_log).chain([status.last_log]).max();
-        let lag = |member: &saltern_consensus::truth::RaftMember| {
+        let lag = |member: &saltern_consensus::handle::RaftMember| {
             Some((member.id, newest.zip(member.last_log).map(|(newest, last)| newest.saturating_sub(last))?))
         };
         let minions =
@@ -164,7 +164,7 @@ impl MemberAdmin<'_> {
         Situation {
             master_list,
             voters: group.voters,
-            reachable: self.truth.reachable(),
+            reachable: self.consensus.reachable(),
             lag: status.members.iter().filter_map(lag).collect(),
             lack_files: BTreeSet::new(),
             leader: status.quorum.leader,
@@ -173,7 +173,7 @@ impl MemberAdmin<'_> {
     }
 
     fn master_list(&self) -> Result<MasterList, ApiError> {
-        let signed = self.truth.tables().master_list();
+        let signed = self.consensus.tables().master_list();
         let message = "this master has not caught up with its cluster yet: try again, or ask another one";
         let signed = signed.ok_or_else(|| ApiError::new(ApiErrorCode::NoQuorum, message))?;
         signed.peek().map_err(|error| ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}")))
@@ -181,7 +181,7 @@ impl MemberAdmin<'_> {
 
     /// Puts the planned master list in place, or says who was quicker.
     async fn put(&self, next: &MasterList, name: RequestId) -> Result<(), ApiError> {
-        match master_list::place(self.truth, self.actor.clone(), next, Some(name)).await {
+        match master_list::place(self.consensus, self.actor.clone(), next, Some(name)).await {
             Ok(()) => Ok(()),
             // It is decided on. The leader has it signed, and the waiting operator is told what is missing.
             Err(PlaceError::Unsigned(error)) => {
@@ -203,20 +203,20 @@ impl MemberAdmin<'_> {
 
     /// Waits, for a while, until the group is what the change wants.
     async fn follow(&self, plan: Plan) -> Result<MemberAnswer, ApiError> {
-        let deadline = self.truth.clock().monotonic() + FOLLOW_WITHIN;
+        let deadline = self.consensus.clock().monotonic() + FOLLOW_WITHIN;
         loop {
             let waits_for = self.waits_for(&plan, &self.master_list()?);
             let complete = waits_for.is_none();
-            if complete || self.truth.clock().monotonic() >= deadline {
+            if complete || self.consensus.clock().monotonic() >= deadline {
                 return Ok(MemberAnswer { plan: plan.view, complete, waits_for });
             }
-            self.truth.group().changed(LOOK_EVERY).await;
+            self.consensus.group().changed(LOOK_EVERY).await;
         }
     }
 
     /// What is still under way of a change that the master list names; `None` if nothing.
     fn waits_for(&self, plan: &Plan, master_list: &MasterList) -> Option<String> {
-        let (view, group) = (&plan.view, self.truth.group().leader_state());
+        let (view, group) = (&plan.view, self.consensus.group().leader_state());
         let (id, name) = (view.master, &view.name);
         let votes = group.voters.contains(&id);
         let role = master_list.master(id).map(|record| record.role);
@@ -230,14 +230,14 @@ impl MemberAdmin<'_> {
                 })
             }
             MemberChange::Demote if !votes && !group.joint && role == Some(Role::Learner) => None,
-            MemberChange::Demote if self.truth.quorum().leader == Some(id) => Some(format!("{name} still leads")),
+            MemberChange::Demote if self.consensus.quorum().leader == Some(id) => Some(format!("{name} still leads")),
             MemberChange::Demote => Some(format!("{name} still votes")),
             MemberChange::Remove if master_list.master(id).is_some() => Some(format!("the master list still names {name}")),
             MemberChange::Remove if votes || group.learners.contains(&id) || group.joint => {
                 Some(format!("{name} is still a member of the group"))
             }
             MemberChange::Remove => self.waits_for_secret(),
-            MemberChange::Drain if self.truth.quorum().leader == Some(id) && group.voters.len() > 1 => {
+            MemberChange::Drain if self.consensus.quorum().leader == Some(id) && group.voters.len() > 1 => {
                 Some(format!("{name} still leads"))
             }
             MemberChange::Drain => match self.presence.sessions_of(id).unwrap_or(0) {
@@ -249,21 +249,21 @@ impl MemberAdmin<'_> {
     }
 
     fn waits_for_secret(&self) -> Option<String> {
-        let secrets = self.truth.tables().secrets().ok()?;
+        let secrets = self.consensus.tables().secrets().ok()?;
         (secrets.wanted > secrets.epoch)
             .then(|| format!("the state secret {} is not in force yet, {} is", secrets.wanted, secrets.epoch))
     }
 }
 
 /// Hands leadership over at the leader. Gives who is going to lead.
-pub async fn hand_over_here(truth: &Truth, to: Option<MasterId>) -> Result<MasterId, String> {
-    if !truth.group().leader_state().is_self {
+pub async fn hand_over_here(consensus: &Consensus, to: Option<MasterId>) -> Result<MasterId, String> {
+    if !consensus.group().leader_state().is_self {
         return Err("this master does not lead (any more): try again".into());
     }
     let none_fits = "no other voter keeps up, answers and stays: look at `saltern cluster status`";
-    let successor = to.or_else(|| super::drain::choose_successor(truth)).ok_or(none_fits)?;
+    let successor = to.or_else(|| super::drain::choose_successor(consensus)).ok_or(none_fits)?;
     tracing::info!(%successor, "handing leadership over, as an operator asked");
-    truth.group().transfer(successor).await.map_err(|error| error.to_string())?;
+    consensus.group().transfer(successor).await.map_err(|error| error.to_string())?;
     Ok(successor)
 }
 

@@ -13,7 +13,7 @@
 
 use super::reconcile::{View, successor};
 use saltern_consensus::period;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_delivery::sessions::Sessions;
 use saltern_delivery::sessions::roster::SessionId;
 use saltern_wire::LogicalTime;
@@ -125,67 +125,67 @@ impl Asking {
 }
 
 /// Moves minions away for as long as the master list says that this master is draining.
-pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
+pub async fn follow(consensus: Consensus, sessions: Sessions, stop: CancellationToken) {
     let mut drain: Option<Drain> = None;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = truth.next_period(if drain.is_some() { LOOK_EVERY } else { period::IDLE }) => {}
+            () = consensus.next_period(if drain.is_some() { LOOK_EVERY } else { period::IDLE }) => {}
         }
-        if !truth.is_draining() {
+        if !consensus.is_draining() {
             if drain.take().is_some() {
                 tracing::info!("this master takes minions again");
             }
             continue;
         }
-        if truth.reachable().len() < 2 {
+        if consensus.reachable().len() < 2 {
             continue;
         }
-        let now = truth.clock().monotonic();
+        let now = consensus.clock().monotonic();
         let drain = drain.get_or_insert_with(|| {
             let all = sessions.roster().list().len();
             tracing::info!(minions = all, "this master is draining: its minions are asked to move");
-            Drain { since: now, all, count: 0, asking: Asking::new(truth.now(), "this master is draining") }
+            Drain { since: now, all, count: 0, asking: Asking::new(consensus.now(), "this master is draining") }
         });
-        let spread = spread(drain.all, Duration::from_millis(truth.tables().settings().drain_spread_ms));
+        let spread = spread(drain.all, Duration::from_millis(consensus.tables().settings().drain_spread_ms));
         let due = share(drain.all, now.saturating_sub(drain.since), spread).saturating_sub(drain.count);
-        drain.count += drain.asking.ask(&sessions, due, truth.now(), now);
+        drain.count += drain.asking.ask(&sessions, due, consensus.now(), now);
         if drain.count >= drain.all {
             // Those who attached meanwhile are few; they are asked once their time here is over.
-            drain.asking.ask(&sessions, usize::MAX, truth.now(), now);
+            drain.asking.ask(&sessions, usize::MAX, consensus.now(), now);
         }
     }
 }
 
 /// Makes this master ready to end: another one leads, its minions are elsewhere, and every pending write has an answer. Each
 /// under a bound: what is not done by then is what a crash would leave, which is safe.
-pub async fn leave(truth: &Truth, sessions: &Sessions) {
+pub async fn leave(consensus: &Consensus, sessions: &Sessions) {
     sessions.close();
-    tokio::join!(hand_over(truth), move_all(truth, sessions));
+    tokio::join!(hand_over(consensus), move_all(consensus, sessions));
     let finished = async {
-        while truth.under_way() > 0 {
+        while consensus.under_way() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
     if tokio::time::timeout(FINISH_WITHIN, finished).await.is_err() {
-        tracing::warn!(under_way = truth.under_way(), "some writes are still under way; ending anyway");
+        tracing::warn!(under_way = consensus.under_way(), "some writes are still under way; ending anyway");
     }
 }
 
-async fn hand_over(truth: &Truth) {
-    let group = truth.group().leader_state();
+async fn hand_over(consensus: &Consensus) {
+    let group = consensus.group().leader_state();
     if !group.is_self || group.voters.len() < 2 {
         return;
     }
-    match choose_successor(truth) {
+    match choose_successor(consensus) {
         Some(successor) => {
             tracing::info!(%successor, "handing leadership over before ending");
-            if let Err(error) = truth.group().transfer(successor).await {
+            if let Err(error) = consensus.group().transfer(successor).await {
                 return tracing::warn!(%error, "leadership was not handed over");
             }
             let handed = async {
-                while truth.group().leader_state().is_self {
-                    truth.group().changed(LOOK_EVERY).await;
+                while consensus.group().leader_state().is_self {
+                    consensus.group().changed(LOOK_EVERY).await;
                 }
             };
             if tokio::time::timeout(HAND_OVER_WITHIN, handed).await.is_err() {
@@ -199,11 +199,11 @@ async fn hand_over(truth: &Truth) {
 }
 
 /// Who is to lead instead of this master, which leads.
-pub(crate) fn choose_successor(truth: &Truth) -> Option<saltern_wire::MasterId> {
-    let master_list = truth.tables().master_list()?.peek().ok()?;
-    let (group, reachable) = (truth.group().leader_state(), truth.reachable());
+pub(crate) fn choose_successor(consensus: &Consensus) -> Option<saltern_wire::MasterId> {
+    let master_list = consensus.tables().master_list()?.peek().ok()?;
+    let (group, reachable) = (consensus.group().leader_state(), consensus.reachable());
     successor(&View {
-        own: truth.id(),
+        own: consensus.id(),
         master_list: &master_list,
         group: &group,
         reachable: &reachable,
@@ -211,18 +211,18 @@ pub(crate) fn choose_successor(truth: &Truth) -> Option<saltern_wire::MasterId> 
     })
 }
 
-async fn move_all(truth: &Truth, sessions: &Sessions) {
-    if truth.reachable().len() < 2 {
+async fn move_all(consensus: &Consensus, sessions: &Sessions) {
+    if consensus.reachable().len() < 2 {
         return;
     }
     let all = sessions.roster().list().len();
-    let mut asking = Asking::new(truth.now(), "this master ends");
+    let mut asking = Asking::new(consensus.now(), "this master ends");
     let spread = Duration::from_millis(cast::saturating::<u64>(all)).min(LEAVE_SPREAD_MAX);
-    let (since, mut asked) = (truth.clock().monotonic(), 0);
+    let (since, mut asked) = (consensus.clock().monotonic(), 0);
     while asked < all {
-        let now = truth.clock().monotonic();
+        let now = consensus.clock().monotonic();
         let due = share(all, now.saturating_sub(since), spread).saturating_sub(asked);
-        if asking.ask(sessions, due, truth.now(), now) == 0 && due > 0 {
+        if asking.ask(sessions, due, consensus.now(), now) == 0 && due > 0 {
             break;
         }
         asked += due;

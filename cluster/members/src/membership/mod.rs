@@ -19,7 +19,7 @@
 //!
 //! **It refuses** to promote by itself a master that an operator demoted, and to count on an unreachable master.
 
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 
 pub mod absence;
 pub mod change;
@@ -36,9 +36,9 @@ pub mod wiped;
 pub const LAG_MAX: u64 = 500;
 
 /// Whether this master leads, with the contact of a majority.
-pub fn leads(truth: &Truth) -> bool {
-    let quorum = truth.quorum();
-    quorum.fresh && quorum.leader == Some(truth.id())
+pub fn leads(consensus: &Consensus) -> bool {
+    let quorum = consensus.quorum();
+    quorum.fresh && quorum.leader == Some(consensus.id())
 }
 
 #[cfg(test)]

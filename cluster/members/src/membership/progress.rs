@@ -1,7 +1,7 @@
 //! What a master that has joined says in its log until it has caught up: how far it is, and about how long it will take.
 
 use super::LAG_MAX;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_wire::cast;
 use saltern_wire::master::Role;
 use std::time::Duration;
@@ -45,19 +45,19 @@ impl Progress {
 }
 
 /// Tells until this master votes, or has caught up as a learner that is to stay one.
-pub async fn tell(truth: Truth) {
+pub async fn tell(consensus: Consensus) {
     let mut progress: Option<Progress> = None;
     let (mut looks, mut told) = (0_u32, false);
     loop {
-        truth.next_period(LOOK_EVERY).await;
-        let (group, now) = (truth.group().leader_state(), truth.clock().monotonic());
-        if group.voters.contains(&truth.id()) {
+        consensus.next_period(LOOK_EVERY).await;
+        let (group, now) = (consensus.group().leader_state(), consensus.clock().monotonic());
+        if group.voters.contains(&consensus.id()) {
             if progress.is_some() {
                 tracing::info!(applied = group.applied, "this master votes from now on");
             }
             return;
         }
-        let Some(target) = truth.newest_probed() else { continue };
+        let Some(target) = consensus.newest_probed() else { continue };
         let progress = progress.get_or_insert_with(|| Progress::new(group.applied, now));
         progress.handle(group.applied, now);
         let missing = target.saturating_sub(group.applied);
@@ -66,10 +66,10 @@ pub async fn tell(truth: Truth) {
             let left_s = progress.left(target).map(|left| left.as_secs());
             tracing::info!(applied = group.applied, of = target, percent, left_s, "catching up");
         }
-        if missing <= LAG_MAX && group.learners.contains(&truth.id()) && !std::mem::replace(&mut told, true) {
+        if missing <= LAG_MAX && group.learners.contains(&consensus.id()) && !std::mem::replace(&mut told, true) {
             tracing::info!(applied = group.applied, of = target, "caught up; the leader gives a vote if there is room");
         }
-        if told && truth.wanted_role() == Some(Role::Learner) {
+        if told && consensus.wanted_role() == Some(Role::Learner) {
             return;
         }
         looks = looks.wrapping_add(1);

@@ -3,7 +3,7 @@
 //! It was removed. Perhaps the group has not let it go yet, and needs its vote to do so: with two voters, the one that leaves is
 //! half of the majority that decides it. So it asks the others first. A peer that still counts it as a member lets it start; one that
 //! does not shows the master list that says so, and it ends. A running master hears the same by its probes
-//! ([`saltern_consensus::truth::Truth::handle_shown`]).
+//! ([`saltern_consensus::consensus::Consensus::handle_shown`]).
 
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};

@@ -14,7 +14,7 @@ use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::MASTER_LIST_FILE;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_store::dir::{LOG, SNAPSHOTS, STATE};
 use saltern_wire::MasterId;
 use saltern_wire::master::{MasterList, MasterState};
@@ -77,18 +77,18 @@ async fn ask_until_known(master_list: &MasterList, own: MasterId, mesh: &Arc<Mes
 }
 
 /// Whether the cluster counts on what `master` holds, as the leader knows it.
-pub async fn known(truth: &Truth, master: MasterId) -> Option<bool> {
-    let quorum = truth.quorum();
+pub async fn known(consensus: &Consensus, master: MasterId) -> Option<bool> {
+    let quorum = consensus.quorum();
     let leader = quorum.leader.filter(|_| quorum.contact)?;
-    if leader != truth.id() {
-        return match truth.mesh().ask(leader, Channel::Work, &Request::Known { master }, PASS_WITHIN).await {
+    if leader != consensus.id() {
+        return match consensus.mesh().ask(leader, Channel::Work, &Request::Known { master }, PASS_WITHIN).await {
             Ok(Response::Known(known)) => known,
             Ok(_) | Err(_) => None,
         };
     }
-    truth.confirm(PASS_WITHIN).await.ok()?;
-    let master_list = truth.tables().master_list()?.peek().ok()?;
-    let group = truth.group().leader_state();
+    consensus.confirm(PASS_WITHIN).await.ok()?;
+    let master_list = consensus.tables().master_list()?.peek().ok()?;
+    let group = consensus.group().leader_state();
     let was_sent = group.matched.get(&master).copied().flatten().is_some_and(|index| index > 0);
     let serves = master_list.master(master).is_some_and(|record| record.state != MasterState::Joining);
     Some(serves || was_sent || group.voters.contains(&master))

@@ -5,7 +5,7 @@ use super::preferred::{Preference, Voter};
 use super::turn::{Seen, Turn, turn};
 use super::{forecast, timing};
 use saltern_consensus::space::Level;
-use saltern_consensus::truth::{ProposeRequest, Truth};
+use saltern_consensus::handle::{ProposeRequest, Consensus};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::MasterId;
 use saltern_wire::api::{RoundTrip, TimingStatus};
@@ -28,24 +28,24 @@ const HANDED_OVER_REST: Duration = Duration::from_secs(5);
 const LOOKS_BEFORE_TURN: u32 = 3;
 
 /// The duty of a leader. Runs until its future is dropped.
-pub async fn lead_all(truth: Truth) {
+pub async fn lead_all(consensus: Consensus) {
     let mut preference = Preference::default();
     loop {
-        truth.next_period(LOOK_EVERY).await;
-        let settings = truth.tables().settings();
-        let Some(master_list) = master_list(&truth) else { continue };
-        let quorum = truth.quorum();
-        if !quorum.fresh || quorum.leader != Some(truth.id()) {
-            preference.handle_rest(stable(&settings), truth.clock().monotonic());
+        consensus.next_period(LOOK_EVERY).await;
+        let settings = consensus.tables().settings();
+        let Some(master_list) = master_list(&consensus) else { continue };
+        let quorum = consensus.quorum();
+        if !quorum.fresh || quorum.leader != Some(consensus.id()) {
+            preference.handle_rest(stable(&settings), consensus.clock().monotonic());
             continue;
         }
-        choose_timing(&truth, &settings, &master_list).await;
-        prefer(&truth, &settings, &master_list, &mut preference).await;
+        choose_timing(&consensus, &settings, &master_list).await;
+        prefer(&consensus, &settings, &master_list, &mut preference).await;
     }
 }
 
-fn master_list(truth: &Truth) -> Option<MasterList> {
-    truth.tables().master_list()?.peek().ok()
+fn master_list(consensus: &Consensus) -> Option<MasterList> {
+    consensus.tables().master_list()?.peek().ok()
 }
 
 /// How long a master of the preferred region has to be well.
@@ -55,14 +55,14 @@ fn stable(settings: &Settings) -> Duration {
 
 /// Slows the timing down if it was left to measuring and a voter, or one that would be, is too far for it. Never speeds it
 /// up: what was far once may be far again, and an operator who brought masters together can say so.
-async fn choose_timing(truth: &Truth, settings: &Settings, master_list: &MasterList) {
+async fn choose_timing(consensus: &Consensus, settings: &Settings, master_list: &MasterList) {
     if settings.profile != ProfileChoice::Auto {
         return;
     }
-    let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, master_list));
+    let measured = timing::measured(&consensus.latencies().pairs(consensus.id()), &electorate(consensus, master_list));
     let Some(slower) = measured.filter(|measured| *measured > settings.timing) else { return };
     let command = SettingsCommand::Set { name: "timing".into(), value: serde_json::json!(slower) };
-    match truth.propose(ProposeRequest::control(Command::Settings(command))).await {
+    match consensus.propose(ProposeRequest::control(Command::Settings(command))).await {
         Ok(committed) => match committed.applied {
             Ok(_) => {
                 tracing::warn!(
@@ -79,8 +79,8 @@ async fn choose_timing(truth: &Truth, settings: &Settings, master_list: &MasterL
 }
 
 /// Voters, and those that would be if they were near enough.
-fn electorate(truth: &Truth, master_list: &MasterList) -> BTreeSet<MasterId> {
-    let group = truth.group().leader_state();
+fn electorate(consensus: &Consensus, master_list: &MasterList) -> BTreeSet<MasterId> {
+    let group = consensus.group().leader_state();
     let mut all = group.voters;
     if all.len() < VOTERS_MAX {
         let joining = master_list
@@ -93,25 +93,25 @@ fn electorate(truth: &Truth, master_list: &MasterList) -> BTreeSet<MasterId> {
 }
 
 /// Whether a learner that has caught up is near enough to vote. Asked by the leader before it promotes one.
-pub fn may_vote(truth: &Truth, id: MasterId) -> bool {
-    let (pairs, voters) = (truth.latencies().pairs(truth.id()), truth.group().leader_state().voters);
-    timing::near_enough(truth.timing(), &pairs, truth.id(), id, &voters)
+pub fn may_vote(consensus: &Consensus, id: MasterId) -> bool {
+    let (pairs, voters) = (consensus.latencies().pairs(consensus.id()), consensus.group().leader_state().voters);
+    timing::near_enough(consensus.timing(), &pairs, consensus.id(), id, &voters)
 }
 
 /// Hands leadership over to a voter of the preferred region whose time has come.
-async fn prefer(truth: &Truth, settings: &Settings, master_list: &MasterList, preference: &mut Preference) {
-    let now = truth.clock().monotonic();
+async fn prefer(consensus: &Consensus, settings: &Settings, master_list: &MasterList, preference: &mut Preference) {
+    let now = consensus.clock().monotonic();
     let region = |id: MasterId| master_list.master(id).map(|record| record.region.as_str());
     let wanted = settings.preferred_region.as_str();
-    if wanted.is_empty() || region(truth.id()) == Some(wanted) {
+    if wanted.is_empty() || region(consensus.id()) == Some(wanted) {
         return preference.handle_rest(stable(settings), now);
     }
-    let group = truth.group().leader_state();
+    let group = consensus.group().leader_state();
     let of_region = group.voters.iter().filter(|id| region(**id) == Some(wanted));
-    let voters: Vec<Voter> = of_region.map(|id| voter(truth, settings, master_list, *id, &group.voters)).collect();
+    let voters: Vec<Voter> = of_region.map(|id| voter(consensus, settings, master_list, *id, &group.voters)).collect();
     let Some(successor) = preference.handle_look(&voters, stable(settings), now) else { return };
     tracing::info!(%successor, region = wanted, "handing leadership over to the region that is to lead");
-    if let Err(error) = truth.group().transfer(successor).await {
+    if let Err(error) = consensus.group().transfer(successor).await {
         tracing::warn!(%error, "leadership was not handed over; trying again later");
     }
     tokio::time::sleep(HANDED_OVER_REST).await;
@@ -119,17 +119,17 @@ async fn prefer(truth: &Truth, settings: &Settings, master_list: &MasterList, pr
 
 /// What speaks for a voter, and against it.
 fn voter(
-    truth: &Truth,
+    consensus: &Consensus,
     settings: &Settings,
     master_list: &MasterList,
     id: MasterId,
     voters: &BTreeSet<MasterId>,
 ) -> Voter {
-    let group = truth.group().leader_state();
+    let group = consensus.group().leader_state();
     let caught_up = group.matched.get(&id).copied().flatten().is_some_and(|index| index + LAG_MAX >= group.last_log);
-    let roomy = truth.room_of(id).is_some_and(|room| room.level() == Level::Normal);
+    let roomy = consensus.room_of(id).is_some_and(|room| room.level() == Level::Normal);
     let active = master_list.master(id).is_some_and(|record| record.state == MasterState::Active);
-    let latencies = truth.latencies();
+    let latencies = consensus.latencies();
     let own_row = latencies.of(id);
     let heard = own_row.iter().filter(|link| link.reachable && voters.contains(&link.to)).count();
     let majority = 1 + heard > voters.len() / 2;
@@ -139,24 +139,24 @@ fn voter(
     trips.sort_unstable();
     let needed = voters.len() / 2;
     let commit_us = if needed == 0 { Some(0) } else { trips.get(needed - 1).copied() };
-    let reachable = latencies.to(id).is_some() && truth.room_of(id).is_some();
+    let reachable = latencies.to(id).is_some() && consensus.room_of(id).is_some();
     Voter { id, fit: reachable && caught_up && roomy && active && majority && in_time, commit_us }
 }
 
 /// Ends when this master is to start anew, with the profile that it is to run with then. A leader hands over first.
-pub async fn turn_to_start(truth: &Truth) -> Profile {
+pub async fn turn_to_start(consensus: &Consensus) -> Profile {
     let mut looks = 0;
     loop {
-        truth.next_period(LOOK_EVERY).await;
-        match own_turn(truth) {
+        consensus.next_period(LOOK_EVERY).await;
+        match own_turn(consensus) {
             Turn::Wait => looks = 0,
             // Looked at again: what one probe said may be the state of a second ago.
             Turn::Start | Turn::HandOver(_) if looks < LOOKS_BEFORE_TURN => looks += 1,
-            Turn::Start => return truth.tables().settings().timing,
+            Turn::Start => return consensus.tables().settings().timing,
             Turn::HandOver(successor) => {
                 looks = 0;
                 tracing::info!(%successor, "handing leadership over before starting anew with another profile");
-                if let Err(error) = truth.group().transfer(successor).await {
+                if let Err(error) = consensus.group().transfer(successor).await {
                     tracing::warn!(%error, "leadership was not handed over; trying again");
                 }
                 tokio::time::sleep(HANDED_OVER_REST).await;
@@ -166,36 +166,36 @@ pub async fn turn_to_start(truth: &Truth) -> Profile {
 }
 
 /// What a master whose timing is not the cluster's is to do now.
-fn own_turn(truth: &Truth) -> Turn {
-    let settings = truth.tables().settings();
-    let Some(runs) = truth.profile().filter(|_| truth.tables().cluster().is_some()) else { return Turn::Wait };
-    let status = truth.status();
+fn own_turn(consensus: &Consensus) -> Turn {
+    let settings = consensus.tables().settings();
+    let Some(runs) = consensus.profile().filter(|_| consensus.tables().cluster().is_some()) else { return Turn::Wait };
+    let status = consensus.status();
     if !status.quorum.fresh {
         return Turn::Wait;
     }
-    let latencies = truth.latencies();
-    let seen = |member: &saltern_consensus::truth::RaftMember| Seen {
+    let latencies = consensus.latencies();
+    let seen = |member: &saltern_consensus::handle::RaftMember| Seen {
         id: member.id,
         votes: member.voter,
         reachable: member.reachable,
-        runs: if member.id == truth.id() { Some(runs) } else { latencies.runs(member.id) },
+        runs: if member.id == consensus.id() { Some(runs) } else { latencies.runs(member.id) },
     };
     let members: Vec<Seen> = status.members.iter().map(seen).collect();
-    turn(truth.id(), runs, settings.timing, status.quorum.leader, &members)
+    turn(consensus.id(), runs, settings.timing, status.quorum.leader, &members)
 }
 
 /// The group's timing, as this master knows it.
-pub fn status(truth: &Truth, master_list: &MasterList) -> TimingStatus {
-    let settings = truth.tables().settings();
+pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
+    let settings = consensus.tables().settings();
     let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
-    let latencies = truth.latencies();
-    let runs = |id: MasterId| if id == truth.id() { truth.profile() } else { latencies.runs(id) };
+    let latencies = consensus.latencies();
+    let runs = |id: MasterId| if id == consensus.id() { consensus.profile() } else { latencies.runs(id) };
     // One that never answered does not say what it runs with.
-    let known = |id: MasterId| id == truth.id() || latencies.to(id).is_some();
+    let known = |id: MasterId| id == consensus.id() || latencies.to(id).is_some();
     let ids = master_list.masters.iter().map(|master| master.id);
     let other = ids.filter(|id| known(*id) && runs(*id) != Some(settings.timing)).map(name).collect();
-    let pairs = latencies.pairs(truth.id());
-    let voters = truth.group().leader_state().voters;
+    let pairs = latencies.pairs(consensus.id());
+    let voters = consensus.group().leader_state().voters;
     let unfit = timing::fits(settings.timing, &pairs, &voters, name).err().map(|unfit| unfit.to_string());
     TimingStatus {
         profile: settings.profile,
@@ -207,21 +207,21 @@ pub fn status(truth: &Truth, master_list: &MasterList) -> TimingStatus {
 }
 
 /// Refuses a profile that does not fit what is measured between the masters of `master_list`, or is faster and not known to.
-pub fn check_profile(truth: &Truth, master_list: &MasterList, profile: Profile) -> Result<(), timing::Unfit> {
+pub fn check_profile(consensus: &Consensus, master_list: &MasterList, profile: Profile) -> Result<(), timing::Unfit> {
     let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
-    let (pairs, current) = (truth.latencies().pairs(truth.id()), truth.tables().settings().timing);
-    timing::may_follow(profile, current, &pairs, &electorate(truth, master_list), name)
+    let (pairs, current) = (consensus.latencies().pairs(consensus.id()), consensus.tables().settings().timing);
+    timing::may_follow(profile, current, &pairs, &electorate(consensus, master_list), name)
 }
 
 /// The fastest profile that fits, for an operator who leaves it to measuring.
-pub fn measured_profile(truth: &Truth, master_list: &MasterList) -> Option<Profile> {
-    let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, master_list))?;
-    check_profile(truth, master_list, measured).is_ok().then_some(measured)
+pub fn measured_profile(consensus: &Consensus, master_list: &MasterList) -> Option<Profile> {
+    let measured = timing::measured(&consensus.latencies().pairs(consensus.id()), &electorate(consensus, master_list))?;
+    check_profile(consensus, master_list, measured).is_ok().then_some(measured)
 }
 
 /// The cluster as a forecast sees it.
-pub fn members(truth: &Truth, master_list: &MasterList, minions: impl Fn(MasterId) -> u64) -> Vec<forecast::Member> {
-    let status = truth.status();
+pub fn members(consensus: &Consensus, master_list: &MasterList, minions: impl Fn(MasterId) -> u64) -> Vec<forecast::Member> {
+    let status = consensus.status();
     let held = |id: MasterId| status.members.iter().find(|member| member.id == id);
     let member = |record: &saltern_wire::master::MasterRecord| forecast::Member {
         id: record.id,
@@ -236,6 +236,6 @@ pub fn members(truth: &Truth, master_list: &MasterList, minions: impl Fn(MasterI
 }
 
 /// Every known latency, by pair.
-pub fn pairs(truth: &Truth) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
-    truth.latencies().pairs(truth.id())
+pub fn pairs(consensus: &Consensus) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
+    consensus.latencies().pairs(consensus.id())
 }

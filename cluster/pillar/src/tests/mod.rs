@@ -74,7 +74,7 @@ impl Fixture {
     /// Sets the secret `db`, and gives it to the minions whose id matches `readers`.
     async fn set_secret(&self, value: &str, readers: &str) {
         let master = &self.cluster.master;
-        let keys = DataKeys::of(master.truth.tables(), &master.ring).unwrap();
+        let keys = DataKeys::of(master.consensus.tables(), &master.ring).unwrap();
         let set = PillarCommand::SetSecret {
             name: "db".into(),
             value: Some(keys.seal(value, &*master.io.entropy)),

@@ -169,7 +169,7 @@ impl Mirror {
     fn authenticate(&self, sources: &Sources, command: &mut Command) -> Result<Vec<NamedTempFile>, ApiError> {
         let options = &self.remote.options;
         let secret =
-            |name: &String| secrets::read(sources.truth().tables(), &self.credentials.ring, name).map_err(invalid);
+            |name: &String| secrets::read(sources.consensus().tables(), &self.credentials.ring, name).map_err(invalid);
         if let Some(name) = &options.password_secret {
             let pair = format!("{}:{}", options.user.as_deref().unwrap_or("git"), secret(name)?.trim_end_matches('\n'));
             let header = format!("Authorization: Basic {}", BASE64_STANDARD.encode(pair));

@@ -54,7 +54,7 @@ impl Remotes {
             return vec![failure];
         }
         let tree = self.tree;
-        let records = sources.truth().tables().environments().into_iter().filter(|record| record.tree == tree);
+        let records = sources.consensus().tables().environments().into_iter().filter(|record| record.tree == tree);
         let mut seen: BTreeMap<_, _> =
             records.map(|record| (record.name.clone(), sources.of_kind(tree, &record.name, KIND))).collect();
         let (mut listed, mut failures) = (Vec::new(), Vec::new());

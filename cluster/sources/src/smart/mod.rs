@@ -63,7 +63,7 @@ async fn require_any_right(sources: &Sources, pusher: &Pusher, tree: TreeKind) -
 async fn branches(sources: &Sources, tree: TreeKind, service: Service) -> Result<BTreeMap<String, ObjectId>, ApiError> {
     sources.confirm().await?;
     let mut branches = BTreeMap::new();
-    for record in sources.truth().tables().environments().into_iter().filter(|record| record.tree == tree) {
+    for record in sources.consensus().tables().environments().into_iter().filter(|record| record.tree == tree) {
         let pushed = record.current.sources.into_iter().find(|source| source.kind == SourceKind::Push);
         if let Some((name, commit)) = pushed.and_then(|source| Some((source.name, source.commit?)))
             && !sources.is_lost(tree, &record.name).await

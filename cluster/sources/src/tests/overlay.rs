@@ -73,12 +73,12 @@ async fn repeating_a_change_writes_nothing() {
     let fixture = Fixture::start().await;
     let repeated = fixture.change(SourceKind::Push, &[("motd", "hello")]);
     fixture.publish(SourceKind::Push, &[("motd", "hello")]).await.unwrap();
-    let before = fixture.sources.truth().revision();
+    let before = fixture.sources.consensus().revision();
 
     let pushed = fixture.sources.publish(repeated).await.unwrap();
 
     assert!(!pushed.changed);
-    assert_eq!(fixture.sources.truth().revision(), before);
+    assert_eq!(fixture.sources.consensus().revision(), before);
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,7 +24,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
-use saltern_consensus::truth::Truth;
+use saltern_consensus::handle::Consensus;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Repositories;
 use saltern_members::bootstrap::{self, BootstrapError};
@@ -149,7 +149,7 @@ pub struct Master {
     /// The id under which it started last; 0 if it never did.
     pub id: Cell<MasterId>,
     /// The request queue and the truth of the boot that runs, once it does.
-    pub open: RefCell<Option<(Rc<Requests>, Truth)>>,
+    pub open: RefCell<Option<(Rc<Requests>, Consensus)>>,
     /// The sessions of the boot that runs, once it does.
     pub sessions: RefCell<Option<Sessions>>,
     /// The switch of the boot that runs.
@@ -337,7 +337,7 @@ impl Master {
         };
         bootstrap::settle(&self.disk, &self.config.data_dir)?;
         let requests = Rc::new(Requests::default());
-        *self.open.borrow_mut() = Some((Rc::clone(&requests), node.truth.clone()));
+        *self.open.borrow_mut() = Some((Rc::clone(&requests), node.consensus.clone()));
         *self.sessions.borrow_mut() = Some(node.sessions.clone());
         tokio::select! {
             () = serve(requests, Rc::clone(&node)) => Ok(()),

@@ -272,10 +272,10 @@ impl World {
     fn can_spare(&self, id: MasterId) -> bool {
         let newest = self.masters.iter().filter_map(|master| {
             let open = master.open.borrow();
-            let (_, truth) = open.as_ref()?;
-            let group = truth.group().leader_state();
+            let (_, consensus) = open.as_ref()?;
+            let group = consensus.group().leader_state();
             let left = group.voters.iter().filter(|voter| **voter != id).count();
-            Some((truth.revision(), left * 2 > group.voters.len() && !group.joint))
+            Some((consensus.revision(), left * 2 > group.voters.len() && !group.joint))
         });
         newest.max().is_none_or(|(_, spare)| spare)
     }
@@ -288,9 +288,9 @@ impl World {
         let ids: BTreeSet<_> = self.masters.iter().map(|master| master.id.get()).collect();
         let newest = self.masters.iter().filter_map(|master| {
             let open = master.open.borrow();
-            let (_, truth) = open.as_ref()?;
+            let (_, consensus) = open.as_ref()?;
             let listed: BTreeSet<_> = {
-                let master_list = truth.tables().master_list()?;
+                let master_list = consensus.tables().master_list()?;
                 let master_list = master_list.peek().ok()?;
                 master_list
                     .masters
@@ -299,9 +299,9 @@ impl World {
                     .map(|master| master.id)
                     .collect()
             };
-            let group = truth.group().leader_state();
+            let group = consensus.group().leader_state();
             let members: BTreeSet<_> = group.voters.union(&group.learners).copied().collect();
-            Some((truth.revision(), listed == ids && members == ids))
+            Some((consensus.revision(), listed == ids && members == ids))
         });
         // When every master is down there is none to ask; what the cluster was before counts.
         newest.max().is_none_or(|(_, whole)| whole)

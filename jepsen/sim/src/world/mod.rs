@@ -463,8 +463,8 @@ impl World {
         let identity = Identity::from_seed(secret);
         let config = self.masters[at].config.clone();
         let first =
-            self.masters[0].open.borrow().as_ref().map(|(requests, truth)| (Rc::clone(requests), truth.clone()));
-        let Some((requests, truth)) = first else { return Err(setup("the first master is gone".into())) };
+            self.masters[0].open.borrow().as_ref().map(|(requests, consensus)| (Rc::clone(requests), consensus.clone()));
+        let Some((requests, consensus)) = first else { return Err(setup("the first master is gone".into())) };
         let request = RequestId::from_bytes(request);
         let mut ticket = requests.ask(Ask::Token { request });
         let end = self.now() + FORMING_MAX;
@@ -481,7 +481,7 @@ impl World {
                 None => self.advance()?,
             }
         };
-        let pinned = truth.tables().ca().map(|ca| ca.public_key.fingerprint());
+        let pinned = consensus.tables().ca().map(|ca| ca.public_key.fingerprint());
         let pinned = pinned.ok_or_else(|| setup("the first master knows no CA".into()))?;
         let credentials = bootstrap::accept(&config, identity, *grant, pinned).map_err(setup)?;
         let disk = &self.masters[at].disk;
@@ -491,12 +491,12 @@ impl World {
     fn is_complete(&self) -> bool {
         self.masters.iter().all(|master| {
             let open = master.open.borrow();
-            let Some((_, truth)) = open.as_ref() else { return false };
-            let master_list = truth.tables().master_list().and_then(|signed| signed.peek().ok());
+            let Some((_, consensus)) = open.as_ref() else { return false };
+            let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
             let active = master_list.map_or(0, |master_list| {
                 master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
             });
-            let members = truth.group().leader_state();
+            let members = consensus.group().leader_state();
             let voters_wanted = self.masters.len().min(VOTERS_MAX);
             active == self.masters.len() && (members.voters.len() >= voters_wanted || self.masters.len() == 4)
         })
@@ -506,11 +506,11 @@ impl World {
     fn watch_leader(&mut self) {
         for master in &self.masters {
             let open = master.open.borrow();
-            let Some((_, truth)) = open.as_ref() else { continue };
-            if !truth.group().leading().is_self {
+            let Some((_, consensus)) = open.as_ref() else { continue };
+            if !consensus.group().leading().is_self {
                 continue;
             }
-            let state = truth.group().leader_state();
+            let state = consensus.group().leader_state();
             // A deposed leader that has not heard of it yet does not count.
             if state.is_self && self.newest_term < state.term {
                 self.newest_term = state.term;
@@ -522,7 +522,7 @@ impl World {
 
     fn all_done(&self) -> bool {
         self.masters.iter().all(|master| {
-            master.open.borrow().as_ref().is_some_and(|(_, truth)| truth.tables().counts().open_jobs == 0)
+            master.open.borrow().as_ref().is_some_and(|(_, consensus)| consensus.tables().counts().open_jobs == 0)
         })
     }
 
@@ -536,15 +536,15 @@ impl World {
     /// Whether the cluster stands at the newest feature level that all of its masters know.
     fn is_risen(&self) -> bool {
         let known = self.masters.iter().map(|master| master.level.get()).min();
-        let stands = |master: &Rc<Master>| master.open.borrow().as_ref().map(|(_, truth)| truth.tables().level());
+        let stands = |master: &Rc<Master>| master.open.borrow().as_ref().map(|(_, consensus)| consensus.tables().level());
         self.masters.iter().all(|master| stands(master) >= known)
     }
 
     fn read(&self) -> Result<(), RunError> {
         for master in &self.masters {
             let name = master.host.name();
-            let Some(truth) = master.open.borrow().as_ref().map(|(_, truth)| truth.clone()) else { continue };
-            read_all(truth.tables(), &name, self.now(), &self.history).map_err(|error| RunError::Read {
+            let Some(consensus) = master.open.borrow().as_ref().map(|(_, consensus)| consensus.clone()) else { continue };
+            read_all(consensus.tables(), &name, self.now(), &self.history).map_err(|error| RunError::Read {
                 seed: self.seed,
                 master: name,
                 cause: error.to_string(),

@@ -25,9 +25,9 @@ impl World {
 
     /// The runs as the first master holds them; another checker compares the masters.
     pub(super) fn judge_runs(&self) -> Vec<Violation> {
-        let Some((_, truth)) = self.masters[0].open.borrow().clone().filter(|_| self.shape.runs) else {
+        let Some((_, consensus)) = self.masters[0].open.borrow().clone().filter(|_| self.shape.runs) else {
             return Vec::new();
         };
-        crate::runs::judge_all(truth.tables()).unwrap_or_else(|error| vec![Violation::Empty(error.to_string())])
+        crate::runs::judge_all(consensus.tables()).unwrap_or_else(|error| vec![Violation::Empty(error.to_string())])
     }
 }

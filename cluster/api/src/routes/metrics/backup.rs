@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Nothing is registered on a master that makes none: an alert on a missing figure would never end.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let (Some(schedule), Some(cluster)) = (&api.schedule, api.truth.tables().cluster()) else { return };
+    let (Some(schedule), Some(cluster)) = (&api.schedule, api.consensus.tables().cluster()) else { return };
     let status = schedule.status(cluster);
     if let Some(age) = status.age_seconds {
         let help = "Time since the newest scheduled backup was finished";

@@ -105,7 +105,7 @@ impl Metrics {
 
 /// The group and this master's place in it.
 fn raft(registry: &mut Registry, api: &Api) {
-    let status = api.truth.status();
+    let status = api.consensus.status();
     let quorum = &status.quorum;
     let contact = u64::from(quorum.contact);
     count(registry, "quorum_contact", "1 while this master has heard a majority within its lease", contact);
@@ -118,16 +118,16 @@ fn raft(registry: &mut Registry, api: &Api) {
     let stale = quorum.stale_ms.unwrap_or(0);
     let help = "Time since the last contact to a majority, 0 while that is fresh";
     registry.register_with_unit("quorum_stale", help, Unit::Seconds, seconds(Duration::from_millis(stale)));
-    let leads = quorum.leader == Some(api.truth.id());
+    let leads = quorum.leader == Some(api.consensus.id());
     count(registry, "raft_leader", "1 while this master leads", u64::from(leads));
     count(registry, "raft_term", "Raft term", quorum.term);
     count(registry, "raft_last_log_index", "Newest entry in this master's log", status.last_log);
     count(registry, "raft_applied_index", "Newest entry that this master has applied", status.applied);
-    count(registry, "feature_level", "What every voter is known to understand", u64::from(api.truth.tables().level()));
-    let checked = api.truth.tables().checks().last().map_or(0, |check| check.index);
+    count(registry, "feature_level", "What every voter is known to understand", u64::from(api.consensus.tables().level()));
+    let checked = api.consensus.tables().checks().last().map_or(0, |check| check.index);
     count(registry, "state_checked_index", "Newest entry at which the states of masters are compared", checked);
     let help = "Newest entry at which states of masters differ and no majority tells which is right; 0 for none";
-    count(registry, "state_divergence_index", help, api.truth.split());
+    count(registry, "state_divergence_index", help, api.consensus.split());
     let voters = status.members.iter().filter(|member| member.voter).count();
     count(registry, "raft_voters", "Masters that vote", voters as u64);
     count(registry, "raft_learners", "Masters that follow without a vote", (status.members.len() - voters) as u64);
@@ -136,7 +136,7 @@ fn raft(registry: &mut Registry, api: &Api) {
     let master_list = api.master_list();
     let reachable: Family<Peer, Gauge> = Family::default();
     let round_trip: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
-    for member in status.members.iter().filter(|member| member.id != api.truth.id()) {
+    for member in status.members.iter().filter(|member| member.id != api.consensus.id()) {
         let label = Peer { peer: saltern_wire::master::master_name(master_list.as_ref(), member.id) };
         reachable.get_or_create(&label).set(i64::from(member.reachable));
         if let Some(micros) = member.round_trip_us {
@@ -149,14 +149,14 @@ fn raft(registry: &mut Registry, api: &Api) {
 
 /// Minions, keys and jobs.
 fn fleet(registry: &mut Registry, api: &Api) {
-    let counts = api.truth.tables().counts();
+    let counts = api.consensus.tables().counts();
     count(registry, "minions_accepted", "Minions whose key is accepted", counts.accepted);
-    count(registry, "minions_cloned", "Minions under whose key two agents worked", api.truth.tables().count_cloned());
+    count(registry, "minions_cloned", "Minions under whose key two agents worked", api.consensus.tables().count_cloned());
     count(registry, "keys_pending", "Keys that wait for an operator", counts.pending);
     count(registry, "jobs_open", "Jobs that a minion owes an answer for", counts.open_jobs);
     let connected = api.presence.all().len() as u64;
     count(registry, "minions_connected", "Minions with a session on a master that answers", connected);
-    let own = api.presence.sessions_of(api.truth.id()).unwrap_or(0);
+    let own = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
     count(registry, "sessions", "Accepted minions with a session on this master", own);
     let coverage = api.presence.coverage();
     count(registry, "presence_masters_reporting", "Masters whose sessions are known now", u64::from(coverage.heard));
@@ -165,7 +165,7 @@ fn fleet(registry: &mut Registry, api: &Api) {
 
 /// Room on the disk of the data directory.
 fn room(registry: &mut Registry, api: &Api) {
-    let (space, room) = (api.truth.space(), api.truth.space().room());
+    let (space, room) = (api.consensus.space(), api.consensus.space().room());
     let bytes = Unit::Bytes;
     registry.register_with_unit(
         "disk_free",

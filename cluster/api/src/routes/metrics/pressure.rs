@@ -71,7 +71,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     registry.register_with_unit("credit_granted", help, Unit::Bytes, gauge(given));
     let help = "Minions that wait for their turn to send what is in their outboxes";
     count(registry, "credit_waiting", help, cast::saturating::<u64>(waiting));
-    let (control, bulk) = api.truth.lanes();
+    let (control, bulk) = api.consensus.lanes();
     let proposals: Family<Lane, Gauge> = Family::default();
     for (lane, taken) in [("control", control), ("bulk", bulk)] {
         proposals.get_or_create(&Lane { lane }).set(cast::saturating::<i64>(taken));
@@ -118,7 +118,7 @@ fn queue(registry: &mut Registry, api: &Api) {
 /// How the log and the tables keep up.
 fn databases(registry: &mut Registry, api: &Api) {
     let [stopped, slowed, unflushed, owed]: [Family<Database, Gauge>; 4] = Default::default();
-    for (database, pressure) in api.truth.group().pressures() {
+    for (database, pressure) in api.consensus.group().pressures() {
         let set = |family: &Family<Database, Gauge>, value: u64| {
             family.get_or_create(&Database { database }).set(cast::saturating::<i64>(value));
         };

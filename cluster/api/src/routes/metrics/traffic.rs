@@ -5,8 +5,8 @@ use crate::routes::Api;
 use prometheus_client::registry::{Registry, Unit};
 
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let group = api.truth.group();
-    let metered = group.meters().read(api.truth.clock().monotonic());
+    let group = api.consensus.group();
+    let metered = group.meters().read(api.consensus.clock().monotonic());
     let help = "Longest heartbeat of the last minute that was answered, there and back, while this master leads";
     registry.register_with_unit("heartbeat_max", help, Unit::Seconds, seconds(metered.heartbeat_longest));
     let limit = std::time::Duration::from_millis(group.config().heartbeat_ms) * 3 / 4;

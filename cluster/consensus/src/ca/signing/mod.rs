@@ -11,7 +11,7 @@
 use super::Unsigned;
 use crate::mesh::message::{Channel, Request, Response};
 use crate::pki::signer::{Began, CaError, Finish, Signable, ca_of};
-use crate::truth::Truth;
+use crate::handle::Consensus;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_wire::MasterId;
@@ -37,51 +37,51 @@ const AGAIN_AFTER: Duration = Duration::from_millis(50);
 const DELAY_PER_FAILURE: Duration = Duration::from_millis(300);
 
 /// Who holds the CA's key.
-pub fn custody(truth: &Truth) -> Result<Custody, CaError> {
-    let held = truth.tables().ca_custody()?;
+pub fn custody(consensus: &Consensus) -> Result<Custody, CaError> {
+    let held = consensus.tables().ca_custody()?;
     held.ok_or(CaError::NoCluster)
 }
 
 /// Begins a signature for the master `asker`.
-pub fn begin_here(truth: &Truth, asker: MasterId) -> Result<Began, CaError> {
-    let share = truth.signer().share(custody(truth)?.holders.number)?;
-    let (nonces, commitment) = commit(&share, &**truth.entropy())?;
-    let number = truth.signer().keep_nonces(asker, nonces);
+pub fn begin_here(consensus: &Consensus, asker: MasterId) -> Result<Began, CaError> {
+    let share = consensus.signer().share(custody(consensus)?.holders.number)?;
+    let (nonces, commitment) = commit(&share, &**consensus.entropy())?;
+    let number = consensus.signer().keep_nonces(asker, nonces);
     Ok(Began { number, commitment })
 }
 
 /// This master's part of a signature that `asker` began with it.
-pub async fn finish_here(truth: &Truth, asker: MasterId, finish: &Finish) -> Result<PartialSignature, CaError> {
-    let Some(nonces) = truth.signer().take_nonces(asker, finish.number) else {
+pub async fn finish_here(consensus: &Consensus, asker: MasterId, finish: &Finish) -> Result<PartialSignature, CaError> {
+    let Some(nonces) = consensus.signer().take_nonces(asker, finish.number) else {
         return Err(CaError::Rejected("no such signature was begun here".into()));
     };
-    truth.confirm(CONFIRM_WITHIN).await?;
-    let message = finish.wanted.message(truth.tables())?;
-    let (custody, key) = (custody(truth)?, ca_of(truth.tables())?);
-    let share = truth.signer().share(custody.holders.number)?;
+    consensus.confirm(CONFIRM_WITHIN).await?;
+    let message = finish.wanted.message(consensus.tables())?;
+    let (custody, key) = (custody(consensus)?, ca_of(consensus.tables())?);
+    let share = consensus.signer().share(custody.holders.number)?;
     let Finish { commitments, .. } = finish;
     let ceremony = Ceremony { key: &key, holders: &custody.holders, commitments, message: &message };
-    Ok(ceremony.sign(&share, truth.id(), nonces)?)
+    Ok(ceremony.sign(&share, consensus.id(), nonces)?)
 }
 
 /// Has a majority sign. Tried again until it does, for a while; an error at once if this master's truth wants no such signature.
-pub async fn sign(truth: &Truth, wanted: &Signable) -> Result<Signature, Unsigned> {
-    let deadline = truth.clock().monotonic() + SIGN_WITHIN;
-    let mut coordinator = Coordinator { rounds: truth, wanted, failures: BTreeMap::new() };
+pub async fn sign(consensus: &Consensus, wanted: &Signable) -> Result<Signature, Unsigned> {
+    let deadline = consensus.clock().monotonic() + SIGN_WITHIN;
+    let mut coordinator = Coordinator { rounds: consensus, wanted, failures: BTreeMap::new() };
     loop {
-        let mut cause = match truth.confirm(CONFIRM_WITHIN).await {
+        let mut cause = match consensus.confirm(CONFIRM_WITHIN).await {
             Ok(_) => None,
             Err(error) => Some(error.to_string()),
         };
         if cause.is_none() {
-            let message = wanted.message(truth.tables())?;
-            let (custody, key) = (custody(truth)?, ca_of(truth.tables())?);
+            let message = wanted.message(consensus.tables())?;
+            let (custody, key) = (custody(consensus)?, ca_of(consensus.tables())?);
             match coordinator.attempt(&key, &custody.holders, &message).await {
                 Ok(signature) => return Ok(signature),
                 Err(failed) => cause = Some(failed),
             }
         }
-        if let Some(cause) = cause.filter(|_| truth.clock().monotonic() >= deadline) {
+        if let Some(cause) = cause.filter(|_| consensus.clock().monotonic() >= deadline) {
             return Err(Unsigned(cause));
         }
         tokio::time::sleep(AGAIN_AFTER).await;
@@ -161,7 +161,7 @@ impl Coordinator<'_> {
 }
 
 #[async_trait::async_trait]
-impl Rounds for Truth {
+impl Rounds for Consensus {
     async fn begin(&self, holder: MasterId) -> Result<Began, String> {
         if holder == self.id() {
             return begin_here(self, holder).map_err(|error| error.to_string());

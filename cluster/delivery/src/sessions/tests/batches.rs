@@ -22,7 +22,7 @@ async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
     let mut second = scene.attach(0, "web-2").await;
     second.granted().await;
     assert!(second.quiet(Duration::from_secs(5), is_offer).await, "nor when it attaches");
-    let state = scene.masters[0].truth.replica();
+    let state = scene.masters[0].consensus.replica();
     let key_status: Vec<Progress> =
         state.tables().progress(&jid).expect("readable").into_iter().map(|(.., progress)| progress).collect();
     assert_eq!(key_status, [Progress::Waiting, Progress::Held]);
@@ -48,7 +48,7 @@ async fn a_slot_is_confirmed_only_to_the_minion_that_holds_it() {
     assert_eq!(second.call(Call::ClaimSlot(jid)).await.1, Ok(Answer::Slot(SlotVerdict::Denied)));
     assert_eq!(first.call(Call::ClaimSlot(jid)).await.1, Ok(Answer::Slot(SlotVerdict::Confirmed(job))));
 
-    let progress = scene.masters[0].truth.replica().tables().progress(&jid).expect("readable");
+    let progress = scene.masters[0].consensus.replica().tables().progress(&jid).expect("readable");
     let progress: Vec<Progress> = progress.into_iter().map(|(.., progress)| progress).collect();
     assert_eq!(progress, [Progress::Accepted, Progress::Held]);
 }

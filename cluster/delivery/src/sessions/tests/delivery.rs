@@ -13,13 +13,13 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 fn progress(scene: &Scene, jid: JobId, ordinal: Ordinal) -> Progress {
-    let record = scene.masters[0].truth.replica().tables().progress_of(&jid, ordinal);
+    let record = scene.masters[0].consensus.replica().tables().progress_of(&jid, ordinal);
     record.expect("readable").map_or(Progress::Waiting, |(progress, _)| progress)
 }
 
 /// The leader's tick, which ends what has run out.
 fn tick(scene: &Scene) {
-    scene.masters[0].truth.apply(Command::Tick, None).applied.expect("a tick");
+    scene.masters[0].consensus.apply(Command::Tick, None).applied.expect("a tick");
 }
 
 #[tokio::test(start_paused = true)]
@@ -34,7 +34,7 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
     tokio::time::sleep(Duration::from_secs(5)).await;
     scene.masters[0].lossy.store(true, Ordering::Relaxed);
     let jid = scene.submit(0, "*", 60_000).await;
-    let clock = scene.masters[0].truth.clock();
+    let clock = scene.masters[0].consensus.clock();
     let submitted = clock.monotonic();
     for (minion, _) in &mut minions {
         assert_eq!(minion.offered().await.job.peek().expect("readable").jid, jid);
@@ -44,7 +44,7 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
     for (minion, _) in &mut minions {
         assert_eq!(give_back(minion, jid).await, Recorded::Committed);
     }
-    let state = scene.masters[0].truth.replica();
+    let state = scene.masters[0].consensus.replica();
     assert_eq!(state.tables().job(&jid).expect("readable").expect("held").answered.len(), 40);
     scene.masters[0].lossy.store(false, Ordering::Relaxed);
     let (minion, subscriber) = &mut minions[7];
@@ -86,10 +86,10 @@ async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_del
     let short = scene.submit(0, "*", 10 * 60_000).await;
     let long = scene.submit(0, "gone", DAY_MS).await;
     tokio::time::sleep(MINUTE).await;
-    let truth = &scene.masters[0].truth;
+    let consensus = &scene.masters[0].consensus;
     let delete = |keys| KeyCommand::Delete { keys, by: "root".into() };
-    truth.decide(delete, &id("gone"), &key_of("gone")).expect("it is there");
-    let numbers = |name: &str| scene.masters[0].truth.replica().tables().ordinal_of(&id(name));
+    consensus.decide(delete, &id("gone"), &key_of("gone")).expect("it is there");
+    let numbers = |name: &str| scene.masters[0].consensus.replica().tables().ordinal_of(&id(name));
     assert_eq!(numbers("gone"), None);
     tokio::time::sleep(HOUR).await;
     tick(&scene);
@@ -155,11 +155,11 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
     }
     assert_eq!(next, Some(waiting[0]), "the first that waits");
     // Unused credit would go to the others, if anything could be committed.
-    scene.masters[0].truth.set_quorum(false, Duration::from_secs(1));
+    scene.masters[0].consensus.set_quorum(false, Duration::from_secs(1));
     for place in &waiting[1..] {
         assert_eq!(minions[place - 1].credit(Duration::from_secs(1)).await, None, "there is no majority");
     }
-    scene.masters[0].truth.set_quorum(true, Duration::ZERO);
+    scene.masters[0].consensus.set_quorum(true, Duration::ZERO);
     for place in &waiting[1..] {
         assert_eq!(minions[place - 1].credit(Duration::from_secs(1)).await, Some(MIB));
     }
@@ -168,7 +168,7 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
 #[tokio::test(start_paused = true)]
 async fn who_sends_what_it_was_given_gets_more_when_it_is_committed() {
     let scene = Scene::new(1).await;
-    scene.masters[0].truth.enrol(&id("web-1"), &key_of("web-1"));
+    scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     let mut minion = scene.attach(0, "web-1").await;
     assert_eq!(minion.credit(MINUTE).await, Some(0), "this master gives credit");
     let jid = scene.submit(0, "*", 60_000).await;

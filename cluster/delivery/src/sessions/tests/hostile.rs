@@ -10,7 +10,7 @@ use saltern_wire::{Ordinal, Value};
 /// Keys that were shown to the truth so far.
 fn submitted(master: &Master) -> usize {
     let submits = |command: &Command| matches!(command, Command::Key(KeyCommand::Submit { .. }));
-    master.truth.asked().iter().filter(|command| submits(command)).count()
+    master.consensus.asked().iter().filter(|command| submits(command)).count()
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,7 +53,7 @@ async fn impersonators_without_number_cost_a_bounded_number_of_entries() {
         assert!(reason.contains("belongs to another key"), "{reason}");
     }
     assert_eq!(submitted(&scene.masters[0]) - before, saltern_wire::limits::DENIED_KEYS_PER_ID_MAX);
-    assert!(scene.masters[0].truth.replica().tables().ordinal_of(&id("web-1")).is_some());
+    assert!(scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,7 +111,7 @@ async fn a_return_under_anothers_name_is_not_recorded() {
     let parts = ReturnPart::split(jid, &outcome).expect("a small outcome");
     let (_, recorded) = liar.call(Call::Return(parts)).await;
     assert_eq!(recorded, Ok(Answer::Recorded(vec![Recorded::Untargeted])));
-    let state = scene.masters[0].truth.replica();
+    let state = scene.masters[0].consensus.replica();
     assert!(state.tables().returns(&jid).expect("readable").is_empty());
     let victim: Ordinal = state.tables().ordinal_of(&id("victim")).expect("accepted");
     assert!(state.tables().job(&jid).expect("readable").expect("held").expected.contains(victim.0));
@@ -134,7 +134,7 @@ async fn a_call_without_time_is_refused_and_not_unknown() {
         })
         .await;
     assert!(matches!(answer, Err(CallError::Busy { .. })), "{answer:?}");
-    let held = scene.masters[0].truth.replica();
+    let held = scene.masters[0].consensus.replica();
     assert!(held.tables().job(&jid).expect("readable").expect("held").accepted.is_empty());
     assert_eq!(scene.masters[0].rejections.expired(saltern_consensus::admission::rejections::Queue::Inbox), 1);
 }

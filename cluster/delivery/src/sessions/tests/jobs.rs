@@ -56,7 +56,7 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
     let late: Vec<JobEvent> = scene.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
     assert_eq!(late.len(), 4, "who comes late hears the same");
     let view = crate::watch::job_view(
-        scene.masters[0].truth.replica().tables(),
+        scene.masters[0].consensus.replica().tables(),
         &scene.masters[0].presence,
         jid,
         &crate::watch::Returns::All(1 << 20),
@@ -76,7 +76,7 @@ async fn an_offer_is_repeated_until_it_is_accepted() {
     }
     minion.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     assert!(minion.quiet(Duration::from_secs(10), is_offer).await, "it has it on its disk");
-    let record = scene.masters[0].truth.replica().tables().progress_of(&jid, Ordinal(1));
+    let record = scene.masters[0].consensus.replica().tables().progress_of(&jid, Ordinal(1));
     assert_eq!(record.expect("readable").map(|(progress, _)| progress), Some(Progress::Accepted));
 }
 
@@ -84,7 +84,7 @@ async fn an_offer_is_repeated_until_it_is_accepted() {
 async fn who_comes_back_in_time_gets_its_job_and_who_comes_late_does_not() {
     let scene = Scene::new(2).await;
     for name in ["early", "late"] {
-        scene.masters[0].truth.enrol(&id(name), &key_of(name));
+        scene.masters[0].consensus.enrol(&id(name), &key_of(name));
     }
     let jid = scene.submit(0, "*", 30_000).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -110,7 +110,7 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
     assert!(second.quiet(Duration::from_secs(10), is_offer).await, "its predecessor may have run it");
     let master = &scene.masters[0];
     let view = crate::watch::job_view(
-        master.truth.replica().tables(),
+        master.consensus.replica().tables(),
         &master.presence,
         jid,
         &crate::watch::Returns::All(1 << 20),
@@ -163,16 +163,16 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
     let request = RequestId::from_bytes([200; 16]);
     let none = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect_err("no minions yet");
     assert_eq!((none.code, none.message.as_str()), (saltern_wire::api::ApiErrorCode::NoMatch, crate::submit::NO_MATCH));
-    scene.masters[0].truth.enrol(&id("web-1"), &key_of("web-1"));
+    scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     let first = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect("one is there");
     assert_eq!(first.0.targeted, [id("web-1")]);
-    scene.masters[0].truth.enrol(&id("web-2"), &key_of("web-2"));
+    scene.masters[0].consensus.enrol(&id("web-2"), &key_of("web-2"));
     let again = scene.masters[1].jobs.submit(submission("*", None), "root", request).await.expect("a retry");
     assert_eq!(again.0, first.0, "at another master, with another fleet");
     let other = RequestId::from_bytes([201; 16]);
     let second = scene.masters[1].jobs.submit(submission("*", None), "root", other).await.expect("a new one");
     assert!(second.0.jid != first.0.jid && second.0.targeted.len() == 2);
-    assert_eq!(scene.masters[0].truth.replica().tables().open_jobs().len(), 2);
+    assert_eq!(scene.masters[0].consensus.replica().tables().open_jobs().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,15 +22,15 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     let scene = Scene::new(2).await;
     let mut minion = scene.attach(0, "web-1").await;
     assert_eq!(minion.key_status().await, KeyStatus::Pending);
-    let record = scene.masters[1].truth.replica().tables().key(&id("web-1")).expect("submitted");
+    let record = scene.masters[1].consensus.replica().tables().key(&id("web-1")).expect("submitted");
     assert_eq!((record.state, record.public_key), (KeyState::Pending, key_of("web-1").public_key()));
     assert!(minion.ping().await, "it may ping");
     assert_eq!(minion.call(Call::Facts(saltern_wire::Map::new())).await.1, Err(CallError::NotAccepted));
     assert_eq!(scene.presence_of("web-1")[0].1, None, "who waits is not shown");
 
-    scene.masters[1].truth.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
+    scene.masters[1].consensus.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
     let KeyStatus::Accepted { ordinal } = minion.key_status().await else { panic!("it is accepted") };
-    assert_eq!(scene.masters[0].truth.replica().tables().ordinal_of(&id("web-1")), Some(ordinal));
+    assert_eq!(scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")), Some(ordinal));
     let Some(ToMinion::MasterList(master_list)) = minion.next().await else { panic!("the master list comes first") };
     assert_eq!(master_list.verify(&ca().public_key()).expect("signed by the CA").masters.len(), 2);
     let grant = minion.granted().await;
@@ -48,7 +48,7 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
     let (mut other, first) = scene.join(1, "other").await;
     // Deleted at the other master, while it is subscribed at this one.
     let mut subscribed = scene.subscribe(0, "gone", &grant).await;
-    scene.masters[1].truth.decide(delete, &id("gone"), &key_of("gone")).expect("deleted");
+    scene.masters[1].consensus.decide(delete, &id("gone"), &key_of("gone")).expect("deleted");
     // Nothing but its last words: above all not the key that follows.
     assert_eq!(gone.next().await, Some(ToMinion::KeyStatus(KeyStatus::Deleted)));
     assert!(matches!(gone.next().await, Some(ToMinion::Bye { reason, .. }) if reason.contains("deleted")));
@@ -71,7 +71,7 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
 async fn a_rejected_key_gets_nowhere() {
     let scene = Scene::new(2).await;
     let (mut minion, _) = scene.join(0, "web-1").await;
-    scene.masters[1].truth.decide(reject, &id("web-1"), &key_of("web-1")).expect("rejected");
+    scene.masters[1].consensus.decide(reject, &id("web-1"), &key_of("web-1")).expect("rejected");
     assert_eq!(minion.key_status().await, KeyStatus::Rejected);
     assert!(minion.dismissed().await.contains("rejected"));
     for place in 0..2 {
@@ -86,9 +86,9 @@ async fn a_rejected_key_gets_nowhere() {
 async fn a_master_that_lags_gives_a_revoked_key_no_session() {
     let scene = Scene::new(2).await;
     drop(scene.join(1, "web-1").await);
-    scene.masters[1].truth.hold();
-    scene.masters[0].truth.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
-    let lagging = scene.masters[1].truth.replica();
+    scene.masters[1].consensus.hold();
+    scene.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
+    let lagging = scene.masters[1].consensus.replica();
     assert!(lagging.tables().ordinal_of(&id("web-1")).is_some(), "it does not know yet");
     let mut again = scene.attach(1, "web-1").await;
     assert_eq!(again.key_status().await, KeyStatus::Pending, "deleted and enrolled anew, not accepted");
@@ -98,9 +98,9 @@ async fn a_master_that_lags_gives_a_revoked_key_no_session() {
 async fn a_master_that_wakes_up_asks_before_it_lets_a_minion_in() {
     let scene = Scene::new(2).await;
     drop(scene.join(1, "web-1").await);
-    scene.masters[1].truth.hold();
-    scene.masters[1].truth.wake();
-    scene.masters[0].truth.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted while it slept");
+    scene.masters[1].consensus.hold();
+    scene.masters[1].consensus.wake();
+    scene.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted while it slept");
     let mut again = scene.attach(1, "web-1").await;
     assert_eq!(again.key_status().await, KeyStatus::Pending, "deleted and enrolled anew, not accepted");
 }
@@ -115,7 +115,7 @@ async fn an_impersonator_is_denied_and_the_real_one_notices_nothing() {
     assert!(false_one.next().await.is_none());
     assert!(real.ping().await);
     assert_eq!(scene.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
-    let denied = scene.masters[0].truth.replica().tables().denied_of(&id("web-1")).expect("readable");
+    let denied = scene.masters[0].consensus.replica().tables().denied_of(&id("web-1")).expect("readable");
     assert_eq!(denied.iter().map(|record| record.public_key).collect::<Vec<_>>(), [key_of("mallory").public_key()]);
 }
 
@@ -136,11 +136,11 @@ async fn the_newer_session_of_a_minion_stays() {
 #[tokio::test(start_paused = true)]
 async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
     let scene = Scene::new(1).await;
-    let truth = &scene.masters[0].truth;
+    let consensus = &scene.masters[0].consensus;
     let (minion, _) = scene.join(0, "known").await;
     drop(minion);
-    truth.fail(Some(saltern_consensus::truth::ProposeError::NoQuorum));
-    truth.set_quorum(false, Duration::from_secs(60));
+    consensus.fail(Some(saltern_consensus::handle::ProposeError::NoQuorum));
+    consensus.set_quorum(false, Duration::from_secs(60));
     let mut stranger = scene.attach(0, "stranger").await;
     assert!(stranger.dismissed().await.contains("no quorum"));
     let (mut known, _) = scene.join(0, "known").await;
@@ -153,11 +153,11 @@ async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
 #[tokio::test(start_paused = true)]
 async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
     let scene = Scene::with(1, Settings { auth_max_stale_seconds: 60, ..Settings::default() }).await;
-    scene.masters[0].truth.enrol(&id("web-1"), &key_of("web-1"));
-    scene.masters[0].truth.set_quorum(false, Duration::from_secs(61));
+    scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
+    scene.masters[0].consensus.set_quorum(false, Duration::from_secs(61));
     let mut minion = scene.attach(0, "web-1").await;
     assert!(minion.dismissed().await.contains("61 s ago, the limit is 60 s"));
-    scene.masters[0].truth.set_quorum(false, Duration::from_secs(59));
+    scene.masters[0].consensus.set_quorum(false, Duration::from_secs(59));
     scene.join(0, "web-1").await;
 }
 
@@ -172,13 +172,13 @@ async fn facts_are_proposed_once_and_again_when_they_change() {
     };
     let proposed = || {
         let is_facts = |command: &Command| matches!(command, Command::Minion(MinionCommand::Facts { .. }));
-        scene.masters[0].truth.asked().iter().filter(|command| is_facts(command)).count()
+        scene.masters[0].consensus.asked().iter().filter(|command| is_facts(command)).count()
     };
     let before = proposed();
     for (os, expect) in [("Debian", 1), ("Debian", 1), ("Fedora", 2)] {
         assert_eq!(minion.call(Call::Facts(facts(os))).await.1, Ok(Answer::Done));
         assert_eq!(proposed() - before, expect, "{os}");
-        let held = scene.masters[0].truth.replica().tables().facts(&id("web-1")).expect("readable").expect("reported");
+        let held = scene.masters[0].consensus.replica().tables().facts(&id("web-1")).expect("readable").expect("reported");
         assert_eq!((held.facts, held.incarnation), (facts(os), 1));
     }
     let (mut again, _) = scene.join(0, "web-1").await;

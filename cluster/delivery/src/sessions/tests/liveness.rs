@@ -48,7 +48,7 @@ async fn a_change_of_quorum_is_told_at_once() {
     let scene = Scene::with(1, Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() }).await;
     let (_minion, grant) = scene.join(0, "web-1").await;
     let mut subscriber = scene.subscribe(0, "web-1", &grant).await;
-    scene.masters[0].truth.set_quorum(false, Duration::from_secs(1));
+    scene.masters[0].consensus.set_quorum(false, Duration::from_secs(1));
     let within = Duration::from_secs(5);
     let told = tokio::time::timeout(within, subscriber.recv()).await.expect("long before the next keepalive");
     let Ok(saltern_wire::fanout::Broadcast::Keepalive(keepalive)) = told else { panic!("a keepalive, not {told:?}") };
@@ -61,18 +61,18 @@ async fn every_missing_answer_has_its_reason() {
     let (mut runs, _) = scene.join(1, "runs").await;
     let (_idle, _) = scene.join(0, "idle").await;
     for name in ["away", "revoked"] {
-        scene.masters[0].truth.enrol(&id(name), &key_of(name));
+        scene.masters[0].consensus.enrol(&id(name), &key_of(name));
     }
     let jid = scene.submit(0, "*", 10_000).await;
     runs.offered().await;
     runs.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
-    scene.masters[0].truth.decide(delete, &id("revoked"), &key_of("revoked")).expect("deleted");
+    scene.masters[0].consensus.decide(delete, &id("revoked"), &key_of("revoked")).expect("deleted");
     eventually("presence is known", || scene.presence_of("runs")[0].0 == Presentness::Connected).await;
     let reasons = || {
         let master = &scene.masters[0];
         let view = crate::watch::job_view(
-            master.truth.replica().tables(),
+            master.consensus.replica().tables(),
             &master.presence,
             jid,
             &crate::watch::Returns::All(1 << 20),
@@ -90,7 +90,7 @@ async fn every_missing_answer_has_its_reason() {
         ]
     );
     tokio::time::sleep(Duration::from_secs(11)).await;
-    scene.masters[0].truth.apply(Command::Tick, None).applied.expect("time passes");
+    scene.masters[0].consensus.apply(Command::Tick, None).applied.expect("time passes");
     assert_eq!(
         reasons(),
         [

@@ -38,7 +38,7 @@ use tokio_util::sync::DropGuard;
 
 /// A master without Raft, mesh and API.
 pub(super) struct Master {
-    pub(super) truth: MemoryReplica,
+    pub(super) consensus: MemoryReplica,
     pub(super) sessions: Sessions,
     pub(super) presence: Presence,
     pub(super) jobs: Jobs,
@@ -112,8 +112,8 @@ impl Scene {
         let truths = MemoryReplica::bootstrap_with(masters, settings);
         let peers = Arc::default();
         let mut started = Vec::new();
-        for truth in truths {
-            started.push(start(&network, truth, &peers, connections_max).await);
+        for consensus in truths {
+            started.push(start(&network, consensus, &peers, connections_max).await);
         }
         Self { network, masters: started, requests: std::cell::Cell::new(0) }
     }
@@ -133,8 +133,8 @@ impl Scene {
 
     /// The same, accepted by an operator before, up to its grant.
     pub(super) async fn join(&self, place: usize, name: &str) -> (Minion, Grant) {
-        if self.masters[0].truth.replica().tables().ordinal_of(&id(name)).is_none() {
-            self.masters[0].truth.enrol(&id(name), &key_of(name));
+        if self.masters[0].consensus.replica().tables().ordinal_of(&id(name)).is_none() {
+            self.masters[0].consensus.enrol(&id(name), &key_of(name));
         }
         let mut minion = self.attach(place, name).await;
         let grant = minion.granted().await;
@@ -144,7 +144,7 @@ impl Scene {
     /// Subscribes with what a grant gave.
     pub(super) async fn subscribe(&self, place: usize, name: &str, grant: &Grant) -> Subscriber {
         let id = u64::try_from(place).expect("few") + 1;
-        let clock = Arc::new(self.masters[place].truth.clock());
+        let clock = Arc::new(self.masters[place].consensus.clock());
         let transport = self.network.host(name);
         Subscriber::open(&transport, grant, master_key(id).public_key(), clock).await.expect("a good grant")
     }
@@ -158,19 +158,19 @@ impl Scene {
 
 async fn start(
     network: &MemoryNetwork,
-    truth: MemoryReplica,
+    consensus: MemoryReplica,
     peers: &Arc<Mutex<BTreeMap<MasterId, Presence>>>,
     connections_max: u64,
 ) -> Master {
-    let number = truth.replica().id().0;
+    let number = consensus.replica().id().0;
     let io = Io {
         transport: Arc::new(network.host(format!("m{number}"))),
-        clock: Arc::new(truth.clock()),
+        clock: Arc::new(consensus.clock()),
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(SystemDisk),
     };
     let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
-    let replica = truth.replica();
+    let replica = consensus.replica();
     let presence = Presence::new(Arc::clone(&replica), io.clone());
     peers.lock().insert(MasterId(number), presence.clone());
     presence.start(Arc::new(Direct(Arc::clone(peers), MasterId(number))), &tasks, cancel.clone());
@@ -202,7 +202,7 @@ async fn start(
     publish::start(Arc::clone(&replica), io, publisher, sessions.clone(), &tasks, cancel.clone());
     let jobs = Jobs::signing_with(Arc::clone(&replica), CLUSTER, Arc::new(master_key(number)));
     let watch = Watch::new(replica, presence.clone(), Arc::clone(&rejections));
-    Master { truth, sessions, presence, jobs, watch, rejections, lossy, stop: cancel.drop_guard() }
+    Master { consensus, sessions, presence, jobs, watch, rejections, lossy, stop: cancel.drop_guard() }
 }
 
 impl Master {

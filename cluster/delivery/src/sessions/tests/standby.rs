@@ -64,7 +64,7 @@ async fn a_revoked_key_loses_the_session_that_waits_too() {
     let mut waits = scene.open_standby(1, "web-1", 1).await;
     waits.key_status().await;
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
-    scene.masters[0].truth.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
+    scene.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
     assert!(waits.dismissed().await.contains("deleted"));
     eventually("it is gone", || scene.masters[1].sessions.roster().counts() == Counts::default()).await;
 }
@@ -74,7 +74,7 @@ async fn a_stranger_has_no_second_session_and_submits_no_key_by_it() {
     let scene = Scene::new(2).await;
     let mut stranger = scene.open_standby(1, "unknown", 1).await;
     assert!(stranger.dismissed().await.contains("only an accepted minion"));
-    assert!(scene.masters[0].truth.replica().tables().key(&id("unknown")).is_none());
+    assert!(scene.masters[0].consensus.replica().tables().key(&id("unknown")).is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -122,7 +122,7 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
     let scene = Scene::new(2).await;
     let mut events = Box::pin(scene.masters[0].watch.events(None));
     let (mut minion, _) = scene.join(0, "web-1").await;
-    let ordinal = scene.masters[0].truth.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
+    let ordinal = scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
     let stranger = Ordinal(99);
     let to = Some(MasterId(2));
     let verdicts = scene.masters[0].sessions.dispatch(&[ordinal, stranger], to);

@@ -56,11 +56,11 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
     let master = &scene.masters[0];
     let names: Vec<_> = (0..200).map(|number| format!("web-{number}")).collect();
     for name in &names {
-        master.truth.enrol(&id(name), &key_of(name));
+        master.consensus.enrol(&id(name), &key_of(name));
     }
     // What an operator allows is looked at ten times a second.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let clock: Arc<dyn saltern_wire::io::Clock> = Arc::new(master.truth.clock());
+    let clock: Arc<dyn saltern_wire::io::Clock> = Arc::new(master.consensus.clock());
     let began = clock.monotonic();
     let mut fleet = JoinSet::new();
     for name in names {
@@ -90,7 +90,7 @@ async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
     }
     let set = |name: &str, value: u64| {
         let command = SettingsCommand::Set { name: name.into(), value: value.into() };
-        master.truth.apply(Command::Settings(command), None).applied.expect("a setting");
+        master.consensus.apply(Command::Settings(command), None).applied.expect("a setting");
     };
     set("attach_per_second", 1);
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -105,7 +105,7 @@ async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
 async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
     let scene = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
     let master = &scene.masters[0];
-    master.truth.enrol(&id("web-1"), &key_of("web-1"));
+    master.consensus.enrol(&id("web-1"), &key_of("web-1"));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let mut notices = master.rejections.subscribe();
     // One host that comes again and again, says its first word, and leaves.
@@ -120,7 +120,7 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
     }
     let told = notices.try_recv().expect("the source is named");
     assert_eq!((told.data["kind"].as_str(), told.data["who"].as_str()), (Some("slots_wasted"), Some("rogue")));
-    let (dialled, _) = come(scene.network.clone(), Arc::new(master.truth.clock()), "web-1".into()).await;
+    let (dialled, _) = come(scene.network.clone(), Arc::new(master.consensus.clock()), "web-1".into()).await;
     assert_eq!(dialled, 1, "there was room: {:?}", master.sessions.queue());
     assert!(master.sessions.queue().waiting <= 16, "{:?}", master.sessions.queue());
 }

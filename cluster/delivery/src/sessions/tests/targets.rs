@@ -44,7 +44,7 @@ async fn a_slow_target_is_refused_and_charged_to_its_session() {
     assert!(cause.contains("too expensive") && cause.contains("most of them for the grains of web-1"), "{cause}");
 
     // The clock is paused, so only the session's pause can move it.
-    let clock = scene.masters[0].truth.clock();
+    let clock = scene.masters[0].consensus.clock();
     let before = saltern_wire::io::Clock::monotonic(&clock);
     minion.ping().await;
     minion.ping().await;

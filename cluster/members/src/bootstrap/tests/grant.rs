@@ -16,7 +16,7 @@ use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::pki::{Authority, Credentials, tls};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{Committed, ProposeError, ProposeRequest, Quorum};
+use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand, Proposal};

@@ -1,6 +1,6 @@
 //! The disk space that decides which proposals a leader accepts: cached, not computed for every proposal.
 
-use super::Truth;
+use super::Consensus;
 use crate::mesh::message::ProposeRefusal;
 use crate::space::{DiskSpace, Level, bears, deciding};
 use saltern_store::command::Command;
@@ -13,7 +13,7 @@ const LEVEL_COUNTS: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct DecidingLevel(Option<(Level, Duration)>);
 
-impl Truth {
+impl Consensus {
     /// Refuses a command that the room on the disks does not bear.
     pub(super) fn require_room(&self, command: &Command) -> Result<(), ProposeRefusal> {
         let bears = bears(command);

@@ -1,12 +1,12 @@
 //! What this master knows of whether the masters' states are the same: its own hashes, and those that the others told.
 
-use super::Truth;
+use super::Consensus;
 use saltern_store::Check;
 use saltern_wire::MasterId;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-impl Truth {
+impl Consensus {
     /// The hash of this master's state at some of its newest entries, as a probe is answered with: at once, and without any while
     /// entries are being applied.
     pub fn own_checks(&self) -> Vec<(u64, u64)> {

@@ -10,7 +10,7 @@
 //! queue for as long as the gap was. A leader counts acknowledgements of what it sent itself, and nothing before it has applied
 //! an entry of its own term: until then its predecessor may have acknowledged more than it knows.
 
-use super::{LEADER_POLL, Truth};
+use super::{LEADER_POLL, Consensus};
 use parking_lot::MutexGuard;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -75,7 +75,7 @@ impl Contact {
     }
 }
 
-impl Truth {
+impl Consensus {
     /// Each time a leader is heard again after a gap, asks a majority for how far the truth has come and waits until that is
     /// applied here. Until then nothing here is fresh. Runs until `stop`.
     pub async fn follow_contact(self, stop: CancellationToken) {

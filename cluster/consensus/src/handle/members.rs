@@ -1,6 +1,6 @@
 //! What this master knows of its own membership, and whether it was removed.
 
-use super::Truth;
+use super::Consensus;
 use crate::pki::Credentials;
 use crate::pki::signer::Signer;
 use saltern_wire::MasterId;
@@ -46,7 +46,7 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-impl Truth {
+impl Consensus {
     /// Proposals of this master that a caller still waits for.
     pub fn under_way(&self) -> usize {
         self.0.membership.under_way.load(Ordering::Relaxed)

@@ -1,11 +1,11 @@
 //! What this master knows of the latencies between masters, and of the timing that each of them runs with.
 
-use super::Truth;
+use super::Consensus;
 use crate::mesh::latency::Latencies;
 use parking_lot::MutexGuard;
 use saltern_wire::profile::{Profile, Timing};
 
-impl Truth {
+impl Consensus {
     /// The latencies between masters, as far as they are measured.
     pub fn latencies(&self) -> MutexGuard<'_, Latencies> {
         self.0.latencies.lock()

@@ -1,4 +1,4 @@
-//! The argument of [`Truth::propose`](super::Truth::propose).
+//! The argument of [`Consensus::propose`](super::Truth::propose).
 
 use saltern_store::command::Command;
 use saltern_wire::RequestId;

@@ -129,9 +129,9 @@ struct Inner {
 
 /// The handle. Cloning is cheap.
 #[derive(Clone)]
-pub struct Truth(Arc<Inner>);
+pub struct Consensus(Arc<Inner>);
 
-impl Truth {
+impl Consensus {
     /// Over a running member of the group, which knows feature levels up to `level` and holds these shares of the CA's key.
     pub fn new(
         id: MasterId,
@@ -255,7 +255,7 @@ impl Truth {
 
         let timeout = timeout.unwrap_or(PROPOSE_TIMEOUT).min(PROPOSE_TIMEOUT);
         let deadline = self.0.clock.monotonic() + timeout;
-        let proposed = Attempts { truth: self, lane, deadline }.run(proposal).await?;
+        let proposed = Attempts { consensus: self, lane, deadline }.run(proposal).await?;
         let left = deadline.saturating_sub(self.0.clock.monotonic());
         self.reach(proposed.revision, left).await.map_err(|_| ProposeError::Unknown)?;
         Ok(Committed { revision: proposed.revision, time: proposed.time, applied: proposed.applied })

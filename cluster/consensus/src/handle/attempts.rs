@@ -3,7 +3,7 @@
 //! **Invariants.** What was never handed to a log is refused ([`ProposeError::NoQuorum`], [`ProposeError::Busy`]); what may be
 //! in one is *unknown*. A proposal whose deadline has passed is not handed to any log any more.
 
-use super::{LEADER_POLL, Lane, ProposeError, Truth};
+use super::{LEADER_POLL, Lane, ProposeError, Consensus};
 use crate::admission::rejections::{Queue, Reason};
 use crate::mesh::MeshError;
 use crate::mesh::message::{Channel, ProposeRefusal, Proposed, Request, Response};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// The attempts of one proposal.
 pub(super) struct Attempts<'a> {
-    pub(super) truth: &'a Truth,
+    pub(super) consensus: &'a Consensus,
     pub(super) lane: Lane,
     /// By this master's monotonic clock.
     pub(super) deadline: Duration,
@@ -26,9 +26,9 @@ impl Attempts<'_> {
         // Whether some log may hold it already.
         let mut handed_over = false;
         // A leader without room hands over to one that has some, which takes about an election.
-        let relieved = self.truth.0.clock.monotonic() + self.truth.patience();
+        let relieved = self.consensus.0.clock.monotonic() + self.consensus.patience();
         loop {
-            let inner = &self.truth.0;
+            let inner = &self.consensus.0;
             let state = inner.group.leading();
             if state.is_stopped {
                 return Err(if handed_over { ProposeError::Unknown } else { ProposeError::Stopped });
@@ -38,7 +38,7 @@ impl Attempts<'_> {
                 return Err(self.late(handed_over, state.leader.is_some()));
             }
             let outcome = match state.leader {
-                Some(_) if state.is_self => self.truth.propose_here(proposal.clone(), self.lane, left).await,
+                Some(_) if state.is_self => self.consensus.propose_here(proposal.clone(), self.lane, left).await,
                 // Boxed: its future is large, and the leader's own proposals would carry it too.
                 Some(leader) => Box::pin(self.forward(leader, &proposal, left)).await,
                 None => Err(ProposeRefusal::NotLeader(None)),
@@ -54,7 +54,7 @@ impl Attempts<'_> {
                 Err(ProposeRefusal::Unknown) => handed_over = true,
                 Err(ProposeRefusal::NoQuorum | ProposeRefusal::NotLeader(_)) => {}
             }
-            if self.truth.is_lost() {
+            if self.consensus.is_lost() {
                 inner.rejections.refuse(Reason::NoQuorum);
                 return Err(if handed_over { ProposeError::Unknown } else { ProposeError::NoQuorum });
             }
@@ -67,12 +67,12 @@ impl Attempts<'_> {
         if handed_over {
             return ProposeError::Unknown;
         }
-        self.truth.0.rejections.expire(Queue::Lane);
+        self.consensus.0.rejections.expire(Queue::Lane);
         if led { ProposeError::Busy } else { ProposeError::NoQuorum }
     }
 
     async fn forward(&self, leader: MasterId, proposal: &Proposal, left: Duration) -> Result<Proposed, ProposeRefusal> {
-        let inner = &self.truth.0;
+        let inner = &self.consensus.0;
         let bulk = self.lane == Lane::Bulk;
         let _turn = match bulk {
             true => match tokio::time::timeout(left, inner.lanes.forwarded.acquire()).await {
@@ -84,7 +84,7 @@ impl Attempts<'_> {
         };
         let left = self.deadline.saturating_sub(inner.clock.monotonic());
         // One attempt is bounded well below the whole, so that a frozen leader costs one attempt, not the proposal.
-        let within = left.min(self.truth.patience());
+        let within = left.min(self.consensus.patience());
         let request = Request::Propose {
             proposal: Box::new(proposal.clone()),
             bulk,

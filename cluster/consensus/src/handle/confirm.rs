@@ -3,7 +3,7 @@
 //! **Invariants.** A question is answered by a ReadIndex that began after it was asked. What is asked while one is under way
 //! waits for the next, together: a herd costs a few round trips, not one each. Every question has its own deadline.
 
-use super::{LEADER_POLL, ProposeError, Truth};
+use super::{LEADER_POLL, ProposeError, Consensus};
 use crate::mesh::message::{Channel, Request, Response};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -40,7 +40,7 @@ impl Default for Confirmations {
     }
 }
 
-impl Truth {
+impl Consensus {
     /// ReadIndex: returns once everything that was acknowledged anywhere before the call is applied here.
     pub async fn confirm(&self, within: Duration) -> Result<Revision, ProposeError> {
         let (answer, answered) = oneshot::channel();

@@ -9,7 +9,7 @@
 //! flight at one time. While the engine lets writes wait, bulk is refused as busy: minions keep what they have. What waits
 //! is bounded, and by its own deadline.
 
-use super::{Lane, Truth};
+use super::{Lane, Consensus};
 use crate::admission::rejections::{Queue, Reason};
 use crate::mesh::message::ProposeRefusal;
 use parking_lot::Mutex;
@@ -56,7 +56,7 @@ impl Default for Lanes {
     }
 }
 
-impl Truth {
+impl Consensus {
     /// A place in a lane: control has many and never waits, bulk has few and waits for one of them, at most `within`.
     pub(super) async fn turn(&self, lane: Lane, within: Duration) -> Result<SemaphorePermit<'_>, ProposeRefusal> {
         let lanes = &self.0.lanes;

@@ -1,6 +1,6 @@
 //! Denied requests: detected before anything is written, and noted in the audit log, each kind under a rate limit of its own.
 
-use super::{ProposeRequest, Truth};
+use super::{ProposeRequest, Consensus};
 use crate::admission::Client;
 use crate::admission::rate::{Bucket, Buckets};
 use saltern_store::command::{AuditCommand, Command, CommandError};
@@ -52,7 +52,7 @@ impl Denials {
     }
 }
 
-impl Truth {
+impl Consensus {
     /// Puts what `actor` was denied into the audit log, unless that happens too often: a caller that keeps trying must not fill it.
     pub async fn note_denied(&self, actor: Actor, action: String, target: String, cause: String) {
         let now = self.0.clock.monotonic();
