@@ -27,7 +27,7 @@ use saltern_wire::master::Endpoints;
 use saltern_wire::settings::Settings;
 use saltern_wire::target::{Budget, Target};
 use saltern_wire::trace::TraceParent;
-use saltern_wire::{LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Revision, Value, encode};
+use saltern_wire::{LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, LogIndex, Value, encode};
 use serde::de::DeserializeOwned;
 use std::path::Path;
 
@@ -261,7 +261,7 @@ fn fuzz_mesh_message() {
         room: Default::default(),
     };
     let chunk = RaftCall::SnapshotChunk { file: "000012.sst".into(), offset: 64, data: vec![1; 32] };
-    let proposed = Proposed { revision: Revision(3), time: LogicalTime::ZERO, applied: Ok(Reply::Done) };
+    let proposed = Proposed { revision: LogIndex(3), time: LogicalTime::ZERO, applied: Ok(Reply::Done) };
     for (name, bytes) in [
         ("propose", question(Request::Propose { proposal: Box::new(proposal), bulk: false, deadline_ms: 1500 })),
         ("presence", question(Request::Presence(update))),

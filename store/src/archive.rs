@@ -19,7 +19,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::key::KeyState;
 use saltern_wire::master::MasterList;
-use saltern_wire::{LogicalTime, Revision};
+use saltern_wire::{LogicalTime, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -57,8 +57,8 @@ impl Export {
     }
 
     /// The last entry in it.
-    pub fn revision(&self) -> Revision {
-        Revision(self.index.applied)
+    pub fn revision(&self) -> LogIndex {
+        LogIndex(self.index.applied)
     }
 
     /// The truth's time at that entry.

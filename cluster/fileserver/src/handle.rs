@@ -12,7 +12,7 @@ use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, FilesCommand};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::{MasterId, RequestId, Revision};
+use saltern_wire::{MasterId, RequestId, LogIndex};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl Files {
         actor: Option<Actor>,
         advance: Advance,
         request: Option<RequestId>,
-    ) -> Result<Revision, ApiError> {
+    ) -> Result<LogIndex, ApiError> {
         let round = advance::replicate(self.local(advance.tree), advance.commit).await?;
         self.propose(actor, FilesCommand::Advance { advance, holders: round.holders, held_until: round.until }, request)
             .await
@@ -105,7 +105,7 @@ impl Files {
         environment: Environment,
         previous: u64,
         request: Option<RequestId>,
-    ) -> Result<Revision, ApiError> {
+    ) -> Result<LogIndex, ApiError> {
         self.propose(actor, FilesCommand::Remove { tree, environment, previous }, request).await
     }
 
@@ -230,7 +230,7 @@ impl Files {
         actor: Option<Actor>,
         command: FilesCommand,
         request: Option<RequestId>,
-    ) -> Result<Revision, ApiError> {
+    ) -> Result<LogIndex, ApiError> {
         let write = ProposeRequest::control(Command::Files(command)).with_id(request).on_behalf_of(actor);
         let committed = self.consensus.propose(write).await?;
         committed.applied?;

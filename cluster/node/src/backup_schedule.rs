@@ -22,7 +22,7 @@ use saltern_fileserver::Files;
 use saltern_members::backup::archive::{ArchiveWriteError, Written, write};
 use saltern_wire::api::BackupStatus;
 use saltern_wire::io::Clock;
-use saltern_wire::{ClusterId, Revision};
+use saltern_wire::{ClusterId, LogIndex};
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::ops::ControlFlow;
@@ -222,7 +222,7 @@ fn outdated(names: &[String], keep: usize) -> impl Iterator<Item = &String> {
         .map(|(_, name)| name)
 }
 
-fn name(cluster: ClusterId, revision: Revision, lacking: u64) -> String {
+fn name(cluster: ClusterId, revision: LogIndex, lacking: u64) -> String {
     let lacks = if lacking > 0 { format!("{LACKS}{lacking}") } else { String::new() };
     format!("saltern-{cluster}-{:020}{lacks}{SUFFIX}", revision.0)
 }
@@ -274,9 +274,9 @@ mod tests {
         assert!(newest(home.path(), ours).expect("read").is_none());
         let name = |cluster, revision| name(cluster, revision, 0);
         for name in [
-            name(ours, Revision(9)),
-            name(ours, Revision(100)),
-            name(other, Revision(200)),
+            name(ours, LogIndex(9)),
+            name(ours, LogIndex(100)),
+            name(other, LogIndex(200)),
             format!("saltern-{ours}-300.archive"),
             format!("saltern-{ours}-x.archive"),
             ".saltern-m1.part".into(),
@@ -284,7 +284,7 @@ mod tests {
         ] {
             std::fs::write(home.path().join(name), "x").expect("written");
         }
-        assert_eq!(kept(home.path(), ours).expect("read"), [name(ours, Revision(9)), name(ours, Revision(100))]);
-        assert_eq!(newest(home.path(), ours).expect("read").map(|found| found.name), Some(name(ours, Revision(100))));
+        assert_eq!(kept(home.path(), ours).expect("read"), [name(ours, LogIndex(9)), name(ours, LogIndex(100))]);
+        assert_eq!(newest(home.path(), ours).expect("read").map(|found| found.name), Some(name(ours, LogIndex(100))));
     }
 }

@@ -2,7 +2,7 @@
 
 use saltern_fileserver::Files;
 use saltern_repository::{Repository, RepositoryError, View, layer};
-use saltern_wire::Revision;
+use saltern_wire::LogIndex;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -26,7 +26,7 @@ pub fn read(repository: Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<u64
 }
 
 /// Makes a revision of the current list and `number`. `Internal` if the current one is half a tree.
-pub async fn append(files: &Files, number: u64) -> Result<Revision, ApiError> {
+pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     let (tree, environment) = (TreeKind::Files, Environment::base());
     let current = files.consensus().tables().environment(tree, &environment).map(|record| record.current);
     let (before, previous) = current.map(|current| (current.commit, current.version)).unzip();

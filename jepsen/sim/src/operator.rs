@@ -11,7 +11,7 @@ use saltern_wire::api::{ApiErrorCode, Submit};
 use saltern_wire::cast;
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{JobId, MinionId, RequestId, Revision};
+use saltern_wire::{JobId, MinionId, RequestId, LogIndex};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -128,7 +128,7 @@ impl Operator {
     pub fn give_up(&mut self) {
         let phase = std::mem::replace(&mut self.phase, Phase::Idle { until: Duration::MAX });
         if let Phase::Asked { wish, .. } | Phase::Pause { wish, .. } = phase {
-            self.write(*wish, false, Revision(0), NEVER);
+            self.write(*wish, false, LogIndex(0), NEVER);
         }
     }
 
@@ -256,7 +256,7 @@ impl Operator {
                 }
                 // Nothing was written. One in ten gives up at that.
                 ApiErrorCode::NoQuorum | ApiErrorCode::Busy if !wish.open && self.may_give_up(&wish) => {
-                    self.write(*wish, false, Revision(0), ended);
+                    self.write(*wish, false, LogIndex(0), ended);
                 }
                 // A master that has just come back may not know the minions, or their keys, yet.
                 ApiErrorCode::NoQuorum | ApiErrorCode::Busy | ApiErrorCode::NotFound | ApiErrorCode::NoMatch => {
@@ -269,7 +269,7 @@ impl Operator {
                 | ApiErrorCode::Internal => {
                     tracing::error!(operator = self.name, request = %wish.request, %failure, "refused for good");
                     let ended = if wish.open { NEVER } else { ended };
-                    self.write(*wish, false, Revision(0), ended);
+                    self.write(*wish, false, LogIndex(0), ended);
                 }
             },
         }
@@ -281,7 +281,7 @@ impl Operator {
         matches!(wish.op, Op::Submit { .. }) && self.rng.random_bool(0.1)
     }
 
-    fn write(&self, wish: Wish, ok: bool, revision: Revision, ended_ns: i64) {
+    fn write(&self, wish: Wish, ok: bool, revision: LogIndex, ended_ns: i64) {
         self.history.push(Operation {
             process: self.name.clone(),
             op: wish.op,

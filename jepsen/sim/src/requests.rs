@@ -13,7 +13,7 @@ use saltern_node::Node;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::api::member::MemberRequest;
 use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Submit};
-use saltern_wire::{JobId, MasterId, MinionId, RequestId, Revision};
+use saltern_wire::{JobId, MasterId, MinionId, RequestId, LogIndex};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -98,7 +98,7 @@ pub enum Answered {
     /// It is as was asked for.
     Done,
     /// It is written; a job has a name.
-    Written(Revision, Option<JobId>),
+    Written(LogIndex, Option<JobId>),
     /// It is not, or the outcome is unknown.
     Failed(ApiError),
 }

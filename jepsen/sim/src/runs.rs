@@ -12,7 +12,7 @@ use saltern_wire::environment::{Advance, Source, SourceKind};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::OutcomeKind;
-use saltern_wire::{Revision, Value};
+use saltern_wire::{LogIndex, Value};
 
 /// The SLS that operators apply.
 pub const SLS: &str = "run";
@@ -44,7 +44,7 @@ pub fn write(repository: &dyn Repository, tree: TreeKind, number: &str) -> Resul
 }
 
 /// Makes the files current that have an even `number`, or the pillar that has an odd one.
-pub async fn publish(files: &Files, number: u64) -> Result<Revision, ApiError> {
+pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     let (tree, environment) =
         (if number.is_multiple_of(2) { TreeKind::Files } else { TreeKind::Pillar }, Environment::base());
     let previous = files.consensus().tables().environment(tree, &environment).map(|record| record.current.version);

@@ -20,7 +20,7 @@ use crate::thief::Thief;
 use roaring::RoaringBitmap;
 use saltern_consensus::handle::Consensus;
 use saltern_wire::session::KeyStatus;
-use saltern_wire::{JobId, MinionId, Revision};
+use saltern_wire::{JobId, MinionId, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -36,7 +36,7 @@ pub struct Mined {
     /// The value.
     pub value: u64,
     /// A revision at which it was.
-    pub at: Revision,
+    pub at: LogIndex,
 }
 
 /// Looks at everything.

@@ -1,7 +1,7 @@
 //! A minion starts a batched job only after the masters have confirmed its slot (P17).
 
 use crate::common::{Cluster, Master};
-use saltern_wire::Revision;
+use saltern_wire::LogIndex;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, OutcomeKind};
 use saltern_wire::batch::SlotVerdict;
@@ -98,7 +98,7 @@ async fn a_confirmation_that_the_kill_has_overtaken_starts_nothing() {
     master.offer(&kill, &master.identity);
     cluster.outcome(kill.jid).await;
     let confirmation = Answer::Slot(SlotVerdict::Confirmed(Signed::new(&job, &master.identity)));
-    master.tell(ToMinion::Reply { sequence, revision: Revision(1), result: Ok(confirmation) });
+    master.tell(ToMinion::Reply { sequence, revision: LogIndex(1), result: Ok(confirmation) });
 
     let outcome = cluster.outcome(job.jid).await;
     assert!(outcome.value.to_string().contains("was not started: it was killed"), "{outcome:?}");

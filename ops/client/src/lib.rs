@@ -31,7 +31,7 @@ use futures::stream::FuturesUnordered;
 use hyper::Method;
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::io::{Entropy, draw};
-use saltern_wire::{RequestId, Revision};
+use saltern_wire::{RequestId, LogIndex};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -147,7 +147,7 @@ pub struct Client {
     /// The server that answered last; the next walk begins there.
     at: usize,
     /// The newest revision seen.
-    revision: Revision,
+    revision: LogIndex,
     entropy: Arc<dyn Entropy>,
     /// Given by the operator, to find out about a write whose outcome was unknown. Used for the first write only.
     request: Option<RequestId>,
@@ -165,7 +165,7 @@ impl Client {
         Self {
             servers,
             at: 0,
-            revision: Revision(0),
+            revision: LogIndex(0),
             entropy,
             request,
             patience: None,
@@ -303,7 +303,7 @@ impl Client {
 
     fn target(&self, path: &str, parameters: &str) -> String {
         let mut target = path.to_owned();
-        let revision = if self.revision > Revision(0) { format!("revision={}", self.revision) } else { String::new() };
+        let revision = if self.revision > LogIndex(0) { format!("revision={}", self.revision) } else { String::new() };
         let consistent = if self.consistent { "consistent=true" } else { "" };
         for part in [parameters, &revision, consistent] {
             if !part.is_empty() {

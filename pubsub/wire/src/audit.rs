@@ -10,7 +10,7 @@
 
 use crate::access::{Role, TokenId};
 use crate::codec::Encoded;
-use crate::{LogicalTime, MasterId, Revision};
+use crate::{LogicalTime, MasterId, LogIndex};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -60,7 +60,7 @@ pub struct AuditEntry {
     /// Its place, from 1 on, without a gap.
     pub number: u64,
     /// The entry of the log that holds it.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// When, in the truth's time.
     pub time: LogicalTime,
     /// Who.
@@ -195,7 +195,7 @@ mod tests {
         for number in 1..=length {
             let entry = AuditEntry {
                 number,
-                revision: Revision(number * 3),
+                revision: LogIndex(number * 3),
                 time: LogicalTime::from_unix_micros(number),
                 actor: "ann".into(),
                 role: Role::Admin,

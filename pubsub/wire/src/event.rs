@@ -2,7 +2,7 @@
 //! its position in the entry.
 
 use crate::Value;
-use crate::id::Revision;
+use crate::id::LogIndex;
 use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub struct Event {
     /// and `salt/lag` where it missed some of those that are in no log.
     pub tag: String,
     /// The entry that caused it; zero for what never enters the log (presence).
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// Which of the events of that entry, from 0 on: with the revision, its place in the order of all events of the log, which
     /// is the same at every master.
     #[serde(default)]

@@ -343,7 +343,7 @@ number_id! {
 
 number_id! {
     /// A log index of the replicated truth: what a reply has seen. Handed back by a client, it reads its own writes.
-    Revision, u64
+    LogIndex, u64
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ pub mod value;
 mod word;
 
 pub use codec::{CodecError, decode, encode};
-pub use id::{ClusterId, JobId, MasterId, MinionId, Ordinal, RequestId, Revision};
+pub use id::{ClusterId, JobId, MasterId, MinionId, Ordinal, RequestId, LogIndex};
 pub use state_result::StateResult;
 pub use time::LogicalTime;
 

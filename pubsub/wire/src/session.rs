@@ -19,7 +19,7 @@ use crate::crypto::Signed;
 use crate::fanout::{FanoutKey, Keepalive, Offer};
 use crate::fetch::{FileAnswer, FileCall};
 use crate::freshness::{FreshnessProof, Nonce};
-use crate::id::{JobId, MasterId, Ordinal, Revision};
+use crate::id::{JobId, MasterId, Ordinal, LogIndex};
 use crate::io::{Address, Capability};
 use crate::job::{Recorded, ReturnPart};
 use crate::master::MasterList;
@@ -274,7 +274,7 @@ pub enum ToMinion {
         /// The call's number.
         sequence: u64,
         /// What the master had applied when it answered.
-        revision: Revision,
+        revision: LogIndex,
         /// The answer.
         result: Result<Answer, CallError>,
     },

@@ -17,7 +17,7 @@ use saltern_wire::session::{
 };
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{
-    ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Revision, Value, fuzz, keep,
+    ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, LogIndex, Value, fuzz, keep,
 };
 use std::fmt::{Debug, Display};
 use std::path::Path;
@@ -222,7 +222,7 @@ fn fuzz_to_minion() {
     let stamp = MineStamp { incarnation: 5, counter: 1 };
     let minion = MinionId::new("web-1").expect("valid");
     let entry = MineEntry { minion, function: "x.y".into(), value: Value::Null, stamp, readers: None };
-    let reply = |result| ToMinion::Reply { sequence: 1, revision: Revision(9), result };
+    let reply = |result| ToMinion::Reply { sequence: 1, revision: LogIndex(9), result };
     for (name, message) in [
         ("standing", ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: Ordinal(4) })),
         ("directory", ToMinion::MasterList(Signed::new(&master_list(), &master()))),

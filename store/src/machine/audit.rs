@@ -76,7 +76,7 @@ fn append(tx: &mut Tx<'_>, actor: &Actor, action: String, target: String, outcom
     let role = actor.token.map_or(actor.role, |id| tx.index.access.get(&id).map_or(Role::Viewer, |row| row.grant.role));
     let entry = AuditEntry {
         number: head.last + 1,
-        revision: saltern_wire::Revision(tx.entry),
+        revision: saltern_wire::LogIndex(tx.entry),
         time: tx.time,
         actor: words(&actor.name),
         role,

@@ -30,7 +30,7 @@ use saltern_wire::codec::CodecError;
 use saltern_wire::key::KeyState;
 use saltern_wire::level::{LEVEL, Newer};
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{LogicalTime, Revision, fault_point};
+use saltern_wire::{LogicalTime, LogIndex, fault_point};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -77,7 +77,7 @@ pub struct AppliedEntry {
     /// Its place in the log.
     pub index: u64,
     /// The same, as clients see it.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// The truth's time after it.
     pub time: LogicalTime,
     /// The answer.
@@ -195,7 +195,7 @@ impl Tables {
 
     /// What `read` finds when all of its views see one revision, and that revision. If an entry is applied during the first
     /// attempt, entries wait for the second one: `read` has to be bounded, and must not call this again.
-    pub fn at_one_revision<T>(&self, read: impl Fn() -> T) -> (Revision, T) {
+    pub fn at_one_revision<T>(&self, read: impl Fn() -> T) -> (LogIndex, T) {
         let (before, found) = (self.revision(), read());
         if self.revision() == before {
             return (before, found);
@@ -502,5 +502,5 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
     tx.index.chain.advance(item.index, &mut tx.over.trace, item.is_tick());
     tx.index.applied = item.index;
     tx.index.position = Some(item.position.clone());
-    Ok(AppliedEntry { index: item.index, revision: Revision(item.index), time: tx.index.time, applied, effects })
+    Ok(AppliedEntry { index: item.index, revision: LogIndex(item.index), time: tx.index.time, applied, effects })
 }

@@ -10,7 +10,7 @@ use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::settings::Settings;
-use saltern_wire::{ClusterId, LogicalTime, MasterId, Ordinal, RequestId, Revision};
+use saltern_wire::{ClusterId, LogicalTime, MasterId, Ordinal, RequestId, LogIndex};
 
 /// The cluster's certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -158,7 +158,7 @@ impl Tables {
 
     /// What the request was answered first, and at which revision; `None` if it was never applied or 24 h have passed.
     /// The answer is [`crate::command::CommandError::RequestIdReused`] if the id was used for a different request.
-    pub fn answer_to(&self, request: RequestId) -> Result<Option<(Revision, Applied)>, StoreError> {
+    pub fn answer_to(&self, request: RequestId) -> Result<Option<(LogIndex, Applied)>, StoreError> {
         self.reading(|live| {
             let Some(row) = request::get(&live.kv, request)? else { return Ok(None) };
             let applied = match row.answer {
@@ -171,7 +171,7 @@ impl Tables {
                     Ok(Reply::Opened { jid, minions })
                 }
             };
-            Ok(Some((Revision(row.revision), applied)))
+            Ok(Some((LogIndex(row.revision), applied)))
         })
     }
 

@@ -11,7 +11,7 @@ use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress, ReturnRecord};
 use saltern_wire::batch::BatchView;
-use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Revision};
+use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, LogIndex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub struct JobRecord {
     /// When apply took it.
     pub opened: LogicalTime,
     /// Its place in the log.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// Who has to answer: the targets that were accepted when it was opened.
     pub expected: RoaringBitmap,
     /// Who has it on disk and has not answered.
@@ -123,7 +123,7 @@ impl Tables {
                 job: peek(*jid, &row.job)?,
                 signed: row.job,
                 opened: row.opened,
-                revision: Revision(row.revision),
+                revision: LogIndex(row.revision),
                 expected: row.expected,
                 accepted,
                 answered,

@@ -24,11 +24,11 @@ pub use batch::Offers;
 pub use targets::{MineReader, SelectError};
 
 use crate::tables::Tables;
-use saltern_wire::Revision;
+use saltern_wire::LogIndex;
 
 impl Tables {
     /// The index of the last applied entry, as clients see it.
-    pub fn revision(&self) -> Revision {
-        Revision(self.applied_index())
+    pub fn revision(&self) -> LogIndex {
+        LogIndex(self.applied_index())
     }
 }

@@ -101,7 +101,7 @@ impl Operator {
 mod tests {
     use super::*;
     use saltern_wire::access::{Grant, Role};
-    use saltern_wire::{LogicalTime, Revision};
+    use saltern_wire::{LogicalTime, LogIndex};
     use serde_json::json;
 
     fn operator(targets: &[&str]) -> Operator {
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn an_event_shows_no_minion_that_its_watcher_does_not_see() {
         let read = |targets: &[&str], tag: &str, data: Value| {
-            let event = Event { tag: tag.into(), revision: Revision(1), position: 0, time: LogicalTime::ZERO, data };
+            let event = Event { tag: tag.into(), revision: LogIndex(1), position: 0, time: LogicalTime::ZERO, data };
             operator(targets).part_of_event(event).map(|event| event.data)
         };
         let web = ["web-*"];

@@ -4,7 +4,7 @@ use super::{Answered, Api};
 use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{AuditCommand, Command};
 use saltern_wire::RequestId;
@@ -52,7 +52,7 @@ pub struct AuditQuery {
 
 /// `GET /v1/audit`
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Query(wanted): Query<AuditQuery>,
     _: Fresh,

@@ -5,7 +5,7 @@ use super::job::no_such_job;
 use super::{Answered, Api};
 use crate::http::{Operator, PathPart, HttpError};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_delivery::watch::{ViewError, changes};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::changes::{Changes, Drift};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// `GET /v1/jobs/{jid}/changes`, which also takes the id of a plan.
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
     _: Fresh,
@@ -28,7 +28,7 @@ pub async fn show(
 
 /// `GET /v1/drift`
 pub async fn drift(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<Vec<Drift>> {

@@ -4,7 +4,7 @@ use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_consensus::admission::Client;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::handle::{RaftMember, RaftStatus, RefusedJoiner};
@@ -25,7 +25,7 @@ use std::time::Duration;
 const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// `GET /v1/cluster/status`
-pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<ClusterStatus> {
+pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> Answered<ClusterStatus> {
     let Probes { silent, configured } = probe_members(&api).await;
     let answering = api.consensus.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
     let survey = api.files.survey_of(&answering).await;
@@ -95,7 +95,7 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
 
 /// `POST /v1/cluster/join-token`
 pub async fn join_token(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(request): JsonBody<JoinTokenRequest>,
@@ -108,7 +108,7 @@ pub async fn join_token(
 
 /// `POST /v1/cluster/join`. Needs no API token: the join token inside proves the right to join, the signature who joins.
 pub async fn join(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(client): Extension<Client>,
     name: RequestName,
     JsonBody(request): JsonBody<JoinRequest>,

@@ -4,7 +4,7 @@ use super::{Answered, Api, step_name};
 use crate::http::{JsonBody, Operator, PathPart, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_members::settings::{self, InvalidSetting};
 use saltern_wire::Value;
 use saltern_wire::api::ApiErrorCode;
@@ -12,13 +12,13 @@ use saltern_wire::settings::{SettingError, Settings};
 use std::sync::Arc;
 
 /// `GET /v1/config`
-pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Settings> {
+pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Settings> {
     api.read(|_, state| Ok(state.settings())).await
 }
 
 /// `PUT /v1/config/{name}`, the value alone as the body.
 pub async fn set(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(setting): PathPart,
     name: RequestName,

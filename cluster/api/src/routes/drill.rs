@@ -7,7 +7,7 @@ use crate::http::{JsonBody, Operator, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::{Answered, Api};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_members::drill::active_faults::Suffered;
 use saltern_members::drill::{Drill, down, shared_name};
@@ -15,7 +15,7 @@ use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault, FaultView, LeaseView};
 use saltern_wire::cast;
-use saltern_wire::{MasterId, MinionId, Ordinal, Revision};
+use saltern_wire::{MasterId, MinionId, Ordinal, LogIndex};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,14 +27,14 @@ const ALLOWS: &str = "drills_allowed";
 const ANSWER_FIRST: Duration = Duration::from_millis(50);
 
 /// `GET /v1/drill`
-pub async fn show(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<DrillView> {
+pub async fn show(State(api): State<Arc<Api>>, _: Fresh) -> Answered<DrillView> {
     let drill = of(&api)?.clone();
     api.read(move |api, _| Ok(view(api, &drill, None))).await
 }
 
 /// `POST /v1/drill`
 pub async fn ask(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(request): JsonBody<DrillRequest>,
@@ -153,7 +153,7 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
     });
 }
 
-fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
+fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
     let settings = api.consensus.tables().settings();
     let room = api.consensus.space().room();
     let left =

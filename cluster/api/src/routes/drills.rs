@@ -4,7 +4,7 @@ use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, PathPart, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_members::drill::shared_name;
 use saltern_wire::Value;
 use saltern_wire::api::ApiErrorCode;
@@ -16,7 +16,7 @@ const LISTED_MAX: usize = 50;
 
 /// `POST /v1/drills/{name}`
 pub async fn keep(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(name): PathPart,
     JsonBody(report): JsonBody<Value>,
@@ -48,7 +48,7 @@ pub async fn keep(
 }
 
 /// `GET /v1/drills`
-pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportSummary>> {
+pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportSummary>> {
     api.read_in_steps(|api, _| {
         let failed = |error: std::io::Error| {
             HttpError::new(ApiErrorCode::Internal, format!("the reports of drills cannot be read: {error}; see the disk"))
@@ -59,7 +59,7 @@ pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<Repor
 }
 
 /// `GET /v1/drills/{name}`
-pub async fn show(Shared(api): Shared<Arc<Api>>, PathPart(name): PathPart, _: Fresh) -> Answered<Value> {
+pub async fn show(State(api): State<Arc<Api>>, PathPart(name): PathPart, _: Fresh) -> Answered<Value> {
     let name = named(&name)?;
     api.read_in_steps(move |api, _| match api.reports.read(&name) {
         Ok(Some(report)) => Ok(report),

@@ -4,7 +4,7 @@ use super::extract::{Fresh, RequestName};
 use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, PathPart, HttpError};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::access::TokenId;
 use saltern_wire::api::ApiErrorCode;
@@ -12,13 +12,13 @@ use saltern_wire::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest, id_
 use std::sync::Arc;
 
 /// `GET /v1/enrolments`
-pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<Enrolment>> {
+pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<Enrolment>> {
     api.read(|_, state| Ok(state.enrolments()?)).await
 }
 
 /// `POST /v1/enrolments`
 pub async fn allow(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(request): JsonBody<EnrolmentRequest>,
@@ -32,7 +32,7 @@ pub async fn allow(
 
 /// `DELETE /v1/enrolments/{id}`
 pub async fn revoke(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
     name: RequestName,

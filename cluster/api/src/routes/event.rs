@@ -4,7 +4,7 @@ use super::Api;
 use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::sse::{Event as SentEvent, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::Reservation;
 use saltern_delivery::watch::{Cursor, id_of};
-use saltern_wire::Revision;
+use saltern_wire::LogIndex;
 use saltern_wire::api::{EVENTS_KEEPALIVE_MS, ApiErrorCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -34,7 +34,7 @@ pub struct Begin {
 /// `GET /v1/events`: each event of the log under its place in it as id, with which a client goes on at any master, by the header
 /// `Last-Event-ID` or as `from`. What is in no log (presence) has no id.
 pub async fn events(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(client): Extension<Client>,
     Extension(operator): Extension<Operator>,
     Query(Begin { from }): Query<Begin>,
@@ -44,7 +44,7 @@ pub async fn events(
     let from = begin(&headers, from)?;
     let place = api.stream_place(&client)?;
     if let Some(Cursor { revision, .. }) = from
-        && api.consensus.reach(Revision(revision), CATCH_UP_WITHIN).await.is_err()
+        && api.consensus.reach(LogIndex(revision), CATCH_UP_WITHIN).await.is_err()
     {
         let message = format!(
             "this master has applied entry {}, and the stream is to go on behind {revision}: ask another master, or wait",

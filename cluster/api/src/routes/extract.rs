@@ -10,7 +10,7 @@ use saltern_consensus::handle::ProposeError;
 use saltern_store::command::CommandError;
 use saltern_wire::api::{ApiErrorCode, JoinRequest, REQUEST_HEADER};
 use saltern_wire::io::draw;
-use saltern_wire::{RequestId, Revision};
+use saltern_wire::{RequestId, LogIndex};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl FromRequestParts<Arc<Api>> for Fresh {
             }
         }
         if let Some(revision) = wanted.revision {
-            match api.consensus.reach(Revision(revision), FRESH_TIMEOUT.min(api.left())).await {
+            match api.consensus.reach(LogIndex(revision), FRESH_TIMEOUT.min(api.left())).await {
                 Ok(()) => {}
                 Err(ProposeError::Unknown | ProposeError::NoQuorum | ProposeError::Busy | ProposeError::NoRoom(_)) => {
                     return Err(behind(api, revision));

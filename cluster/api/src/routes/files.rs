@@ -5,7 +5,7 @@ use crate::http::{JsonBody, Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::{FromRequestParts, State as Shared};
+use axum::extract::{FromRequestParts, State};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
@@ -78,7 +78,7 @@ pub struct PushQuery {
 }
 
 /// `GET /v1/files/environments`
-pub async fn environments(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<EnvironmentView>> {
+pub async fn environments(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<EnvironmentView>> {
     let records = api.consensus.tables().environments();
     let survey = api.files.survey().await;
     let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
@@ -91,7 +91,7 @@ pub async fn environments(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<V
 
 /// `GET /v1/files/log`
 pub async fn log(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Query(which): Query<Which>,
     _: Fresh,
@@ -101,7 +101,7 @@ pub async fn log(
 
 /// `GET /v1/files/list`
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Query(which): Query<Which>,
     Query(query): Query<PathQuery>,
@@ -113,7 +113,7 @@ pub async fn list(
 
 /// `GET /v1/files/content`
 pub async fn content(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Query(which): Query<Which>,
     Query(query): Query<PathQuery>,
@@ -127,7 +127,7 @@ pub async fn content(
 
 /// `GET /v1/files/diff`
 pub async fn diff(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Query(which): Query<Which>,
     Query(query): Query<DiffQuery>,
@@ -153,7 +153,7 @@ impl FromRequestParts<Arc<Api>> for MayPush {
 
 /// `POST /v1/files/offer`
 pub async fn offer(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
     JsonBody(offer): JsonBody<PushOffer>,
 ) -> Answered<PushNeeds> {
@@ -162,7 +162,7 @@ pub async fn offer(
 
 /// `POST /v1/files/push`
 pub async fn push(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
     Query(Which { tree, environment }): Query<Which>,
     Query(PushQuery { files, modes, count, replaces, subject }): Query<PushQuery>,
@@ -176,7 +176,7 @@ pub async fn push(
 
 /// `POST /v1/files/remove`
 pub async fn remove(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
     JsonBody(request): JsonBody<RemoveSources>,
 ) -> Answered<Pushed> {
@@ -184,7 +184,7 @@ pub async fn remove(
 }
 
 /// `POST /v1/files/update`
-pub async fn update(Shared(api): Shared<Arc<Api>>, _: MayPush) -> Answered<Vec<String>> {
+pub async fn update(State(api): State<Arc<Api>>, _: MayPush) -> Answered<Vec<String>> {
     Ok(api.answer(api.followers.update().await))
 }
 

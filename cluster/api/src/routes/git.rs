@@ -7,7 +7,7 @@ use super::Api;
 use super::files::{body_of, reader_of};
 use crate::http::{Operator, Query, HttpError, authorise};
 use axum::body::Body;
-use axum::extract::{Path, Request, State as Shared};
+use axum::extract::{Path, Request, State};
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
@@ -36,7 +36,7 @@ pub(super) fn router(api: &Api) -> Router<Arc<Api>> {
 }
 
 async fn refs(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Path(tree): Path<String>,
     Query(RefsQuery { service }): Query<RefsQuery>,
@@ -46,7 +46,7 @@ async fn refs(
 }
 
 async fn serve(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Path((tree, service)): Path<(String, Service)>,
     headers: HeaderMap,
@@ -68,7 +68,7 @@ async fn serve(
 }
 
 /// Any token will do, and the body is not read: the call only brings forward what the interval would do.
-async fn webhook(Shared(api): Shared<Arc<Api>>) -> Result<StatusCode, HttpError> {
+async fn webhook(State(api): State<Arc<Api>>) -> Result<StatusCode, HttpError> {
     if api.followers.handle_webhook() {
         return Ok(StatusCode::ACCEPTED);
     }

@@ -5,7 +5,7 @@ use super::{Answered, Api};
 use crate::http::{Operator, PathPart, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_delivery::watch::history::{known, history};
 use saltern_delivery::watch::view::master_list_of;
 use saltern_wire::api::{ApiErrorCode, JobHistory};
@@ -22,7 +22,7 @@ pub struct Part {
 
 /// `GET /v1/jobs/{jid}/history?minion=`
 pub async fn tell(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     Query(part): Query<Part>,

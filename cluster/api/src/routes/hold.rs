@@ -9,7 +9,7 @@ use super::{Answered, Api, step_name};
 use crate::http::{Operator, PathPart, HttpError};
 use crate::routes::extract::RequestName;
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use roaring::RoaringBitmap;
 use saltern_store::command::{Command, JobCommand};
 use saltern_wire::JobId;
@@ -30,7 +30,7 @@ const STEP_STOP: u32 = 1;
 
 /// `POST /v1/jobs/{jid}/pause`
 pub async fn pause(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     name: RequestName,
@@ -40,7 +40,7 @@ pub async fn pause(
 
 /// `POST /v1/jobs/{jid}/resume`
 pub async fn resume(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     name: RequestName,
@@ -62,7 +62,7 @@ async fn hold(api: &Arc<Api>, jid: JobId, paused: bool, operator: &Operator, nam
 
 /// `POST /v1/jobs/{jid}/kill`
 pub async fn kill(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     name: RequestName,

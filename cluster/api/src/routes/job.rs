@@ -6,7 +6,7 @@ use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, PathPart, Query, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::sse::Event as SentEvent;
 use axum::response::{IntoResponse, Response};
@@ -70,7 +70,7 @@ pub struct ReturnPage {
 
 /// `POST /v1/jobs`
 pub async fn submit(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     headers: HeaderMap,
@@ -100,7 +100,7 @@ pub(super) fn submitted_before(api: &Api, name: RequestId) -> Result<Option<Subm
 
 /// `GET /v1/jobs`
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Query(page): Query<Page>,
     _: Fresh,
@@ -169,7 +169,7 @@ fn weight(job: &JobSummary) -> usize {
 
 /// `GET /v1/jobs/{jid}`
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     Query(page): Query<ReturnPage>,
@@ -197,7 +197,7 @@ pub(crate) async fn view(
 
 /// `GET /v1/jobs/{jid}/events`
 pub async fn events(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(client): Extension<Client>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,

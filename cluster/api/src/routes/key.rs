@@ -8,7 +8,7 @@ use super::{Answered, Api, step_name};
 use crate::http::{JsonBody, Operator, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_store::Tables;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::MinionId;
@@ -66,7 +66,7 @@ impl Decision {
 
 /// `GET /v1/keys`
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<Vec<KeyView>> {
@@ -79,7 +79,7 @@ pub async fn list(
 
 /// `POST /v1/keys/accept`
 pub async fn accept(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,
@@ -89,7 +89,7 @@ pub async fn accept(
 
 /// `POST /v1/keys/reject`
 pub async fn reject(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,
@@ -99,7 +99,7 @@ pub async fn reject(
 
 /// `POST /v1/keys/delete`
 pub async fn delete(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,

@@ -4,7 +4,7 @@ use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_consensus::ca::sharing;
 use saltern_members::membership::change::MemberAdmin;
 use saltern_store::command::{Command, SecretCommand};
@@ -29,7 +29,7 @@ fn admin<'a>(api: &'a Api, operator: &Operator) -> MemberAdmin<'a> {
 
 /// `POST /v1/cluster/members`
 pub async fn change(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(request): JsonBody<MemberRequest>,
@@ -46,7 +46,7 @@ pub async fn change(
 
 /// `POST /v1/cluster/transfer-leader`
 pub async fn transfer(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     JsonBody(request): JsonBody<TransferRequest>,
 ) -> Answered<TransferAnswer> {
@@ -59,13 +59,13 @@ pub async fn transfer(
 }
 
 /// `GET /v1/cluster/secrets`
-pub async fn secrets(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<SecretsView> {
+pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<SecretsView> {
     api.read(|api, _| secrets_view(api)).await
 }
 
 /// `POST /v1/cluster/rotate-secrets`: a new state secret in the place of the one in force.
 pub async fn rotate(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
 ) -> Answered<SecretsView> {
@@ -85,7 +85,7 @@ pub async fn rotate(
 }
 
 /// `POST /v1/master/stop`: this master ends in order, as on SIGTERM.
-pub async fn stop(Shared(api): Shared<Arc<Api>>, Extension(operator): Extension<Operator>) -> Answered<()> {
+pub async fn stop(State(api): State<Arc<Api>>, Extension(operator): Extension<Operator>) -> Answered<()> {
     api.note(&operator, "master.stop", &api.credentials.name, None).await;
     tracing::info!(operator = operator.name, "this master is asked to end");
     api.leave.cancel();

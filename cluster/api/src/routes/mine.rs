@@ -4,7 +4,7 @@ use super::{Answered, Api};
 use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_delivery::target::failure_of_selection;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::limits::FUNCTION_NAME_BYTES_MAX;
@@ -35,7 +35,7 @@ impl MineQuery {
 
 /// `GET /v1/mine`
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Query(wanted): Query<MineQuery>,
     _: Fresh,

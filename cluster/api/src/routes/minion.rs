@@ -4,7 +4,7 @@ use super::{Answered, Api};
 use crate::http::{Operator, PathPart, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_wire::api::{ApiErrorCode, MinionList, MinionView};
 use saltern_wire::key::KeyState;
 use saltern_wire::master::{MasterList, master_name};
@@ -17,7 +17,7 @@ const JOBS_LOOKED_AT_MAX: usize = 1_000;
 
 /// `GET /v1/minions`
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<MinionList> {
@@ -39,7 +39,7 @@ pub async fn list(
 
 /// `GET /v1/minions/{id}`
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
     _: Fresh,

@@ -12,7 +12,7 @@
 use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, HttpError};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::presence::Dispatch;
 use saltern_wire::api::moves::{MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
@@ -82,7 +82,7 @@ fn destination(master_list: &MasterList, wanted: &str, answers: impl Fn(MasterId
 
 /// `POST /v1/moves`
 pub async fn ask(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     JsonBody(request): JsonBody<MoveRequest>,
 ) -> Answered<MoveAnswer> {

@@ -4,7 +4,7 @@ use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, PathPart, Query, HttpError};
 use crate::routes::extract::{FRESH_TIMEOUT, Fresh, RequestName};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_store::command::Command;
 use saltern_store::pillar::{PillarCommand, SealedValue};
@@ -30,7 +30,7 @@ pub struct PillarQuery {
 
 /// `GET /v1/minions/{id}/pillar`
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     PathPart(id): PathPart,
     Query(query): Query<PillarQuery>,
     _: Fresh,
@@ -39,13 +39,13 @@ pub async fn show(
 }
 
 /// `GET /v1/pillar`
-pub async fn report(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<PillarReport> {
+pub async fn report(State(api): State<Arc<Api>>, _: Fresh) -> Answered<PillarReport> {
     Ok(api.answer(api.pillar.report().await?))
 }
 
 /// `POST /v1/minions/{id}/labels`
 pub async fn label(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
     request: RequestName,
@@ -62,13 +62,13 @@ pub async fn label(
 }
 
 /// `GET /v1/secrets`
-pub async fn secrets(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<SecretRecord>> {
+pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<SecretRecord>> {
     api.read(|_, tables| Ok(tables.sealed_secrets()?.into_iter().map(|secret| secret.record).collect())).await
 }
 
 /// `POST /v1/secrets`
 pub async fn set_secret(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     request: RequestName,
     JsonBody(SetSecret { name, value, readers }): JsonBody<SetSecret>,
@@ -105,7 +105,7 @@ pub async fn set_secret(
 
 /// `POST /v1/secrets/delete`
 pub async fn delete_secret(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     request: RequestName,
     JsonBody(secret): JsonBody<SecretName>,

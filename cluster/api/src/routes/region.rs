@@ -3,7 +3,7 @@
 use super::{Answered, Api};
 use crate::http::{Query, HttpError};
 use crate::routes::extract::Fresh;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_members::regions::duty;
 use saltern_members::regions::forecast::{Cluster, Loss, forecast, note_on_files};
 use saltern_wire::api::{ApiErrorCode, Forecast};
@@ -20,7 +20,7 @@ pub struct Asked {
 }
 
 /// `GET /v1/cluster/forecast?lose=region:eu`
-pub async fn foretell(Shared(api): Shared<Arc<Api>>, _: Fresh, Query(asked): Query<Asked>) -> Answered<Forecast> {
+pub async fn foretell(State(api): State<Arc<Api>>, _: Fresh, Query(asked): Query<Asked>) -> Answered<Forecast> {
     let losses = Loss::parse_all(&asked.lose).map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     let survey = api.files.survey().await;
     api.read(move |api, state| {

@@ -4,7 +4,7 @@ use super::Api;
 use crate::http::{Operator, HttpError};
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ const SECTIONS_QUEUED_MAX: usize = 8;
 /// `GET /v1/snapshot`: an archive of the truth, which holds everything that was acknowledged before the request. An error
 /// while it is written ends the answer early; a whole archive has an end.
 pub async fn save(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
 ) -> Result<Response, HttpError> {
     let place = place(&api)?;

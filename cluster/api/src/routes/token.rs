@@ -4,7 +4,7 @@ use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, PathPart, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use saltern_store::Tables;
 use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::access::{ApiToken, Grant, TokenId, TokenRecord};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// `GET /v1/whoami`
 pub async fn whoami(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<WhoAmI> {
@@ -26,13 +26,13 @@ pub async fn whoami(
 }
 
 /// `GET /v1/tokens`
-pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<TokenRecord>> {
+pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<TokenRecord>> {
     api.read(|_, state| Ok(state.tokens())).await
 }
 
 /// `POST /v1/tokens`
 pub async fn create(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(request): JsonBody<TokenRequest>,
@@ -65,7 +65,7 @@ pub async fn create(
 
 /// `DELETE /v1/tokens/{id or name}`
 pub async fn revoke(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(which): PathPart,
     name: RequestName,

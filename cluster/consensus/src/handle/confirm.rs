@@ -8,7 +8,7 @@ use crate::mesh::message::{Channel, Request, Response};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use saltern_wire::Revision;
+use saltern_wire::LogIndex;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -24,7 +24,7 @@ const UNDER_WAY_MAX: usize = 8;
 struct Question {
     /// By this master's monotonic clock.
     deadline: Duration,
-    answer: oneshot::Sender<Result<Revision, ProposeError>>,
+    answer: oneshot::Sender<Result<LogIndex, ProposeError>>,
 }
 
 /// The handle of the duty that asks.
@@ -42,7 +42,7 @@ impl Default for Confirmations {
 
 impl Consensus {
     /// ReadIndex: returns once everything that was acknowledged anywhere before the call is applied here.
-    pub async fn confirm(&self, within: Duration) -> Result<Revision, ProposeError> {
+    pub async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError> {
         let (answer, answered) = oneshot::channel();
         let asked = self.clock().monotonic();
         let deadline = asked + within;
@@ -95,7 +95,7 @@ impl Consensus {
         }
     }
 
-    async fn ask_until(&self, deadline: Duration) -> Result<Revision, ProposeError> {
+    async fn ask_until(&self, deadline: Duration) -> Result<LogIndex, ProposeError> {
         loop {
             if let Some(revision) = self.read_index().await {
                 let left = deadline.saturating_sub(self.clock().monotonic());
@@ -109,7 +109,7 @@ impl Consensus {
         }
     }
 
-    async fn read_index(&self) -> Option<Revision> {
+    async fn read_index(&self) -> Option<LogIndex> {
         let state = self.0.group.leading();
         if state.is_self {
             return self.read_index_here().await;
@@ -122,7 +122,7 @@ impl Consensus {
     }
 
     /// Serves [`Request::ReadIndex`].
-    pub async fn read_index_here(&self) -> Option<Revision> {
+    pub async fn read_index_here(&self) -> Option<LogIndex> {
         tokio::time::timeout(self.lease(), self.0.group.read_index()).await.ok()?.ok()
     }
 }

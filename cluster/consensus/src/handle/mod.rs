@@ -51,7 +51,7 @@ use room::DecidingLevel;
 use saltern_store::command::{Applied, Proposal};
 use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::io::{Clock, Entropy, draw};
-use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
+use saltern_wire::{LogicalTime, MasterId, RequestId, LogIndex};
 pub use status::{Probed, Quorum, RaftMember, RaftStatus};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +73,7 @@ const LEADER_POLL: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, PartialEq)]
 pub struct Committed {
     /// The entry's index.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// The truth's time at the entry.
     pub time: LogicalTime,
     /// What apply answered.
@@ -328,12 +328,12 @@ impl Consensus {
     }
 
     /// The newest entry applied here.
-    pub fn revision(&self) -> Revision {
-        Revision(self.tables().applied_index())
+    pub fn revision(&self) -> LogIndex {
+        LogIndex(self.tables().applied_index())
     }
 
     /// Waits until `revision` is applied here. `Unknown` if that does not happen within `within`.
-    pub async fn reach(&self, revision: Revision, within: Duration) -> Result<(), ProposeError> {
+    pub async fn reach(&self, revision: LogIndex, within: Duration) -> Result<(), ProposeError> {
         // A leader has applied what it answers.
         if self.revision() >= revision {
             return Ok(());

@@ -13,7 +13,7 @@ use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharin
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
 use saltern_wire::master::MasterList;
 use saltern_wire::profile::Profile;
-use saltern_wire::{LogicalTime, MasterId, Ordinal, Revision};
+use saltern_wire::{LogicalTime, MasterId, Ordinal, LogIndex};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -244,7 +244,7 @@ pub enum Response {
     /// What a proposal brought.
     Proposed(Result<Proposed, ProposeRefusal>),
     /// An index that is safe to read at once it is applied.
-    ReadIndex(Option<Revision>),
+    ReadIndex(Option<LogIndex>),
     /// Answer to a probe.
     Probe {
         /// The answering master's wall clock, microseconds since the epoch.
@@ -254,7 +254,7 @@ pub enum Response {
         /// Its program version.
         version: String,
         /// Its newest applied entry.
-        applied: Revision,
+        applied: LogIndex,
         /// The truth's time, if it leads.
         time: Option<LogicalTime>,
         /// The room on its disk.
@@ -328,7 +328,7 @@ pub enum DealerFault {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposed {
     /// The entry's index.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// The truth's time at the entry.
     pub time: LogicalTime,
     /// What apply answered.

@@ -21,7 +21,7 @@ use saltern_store::kv::Pressure;
 use saltern_wire::io::{Address, Clock};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::profile::Timing;
-use saltern_wire::{MasterId, Revision};
+use saltern_wire::{MasterId, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,9 +210,9 @@ impl Group {
     }
 
     /// ReadIndex, if this member leads: an index at or above everything that was acknowledged before the call.
-    pub async fn read_index(&self) -> Result<Revision, GroupError> {
+    pub async fn read_index(&self) -> Result<LogIndex, GroupError> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
-            Ok((read, _)) => Ok(Revision(read.index())),
+            Ok((read, _)) => Ok(LogIndex(read.index())),
             Err(RaftError::Fatal(fatal)) => Err(GroupError::Stopped(fatal.to_string())),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(GroupError::NotLeader(to.leader_id.map(MasterId)))

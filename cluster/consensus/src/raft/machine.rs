@@ -9,7 +9,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use openraft::{EntryPayload, OptionalSend};
 use saltern_store::command::{Command, Effect, JobCommand, Proposal, Reply};
 use saltern_store::{AppliedEntry, Item, Payload, Snapshot as Files, Snapshots, StoreError, Tables};
-use saltern_wire::Revision;
+use saltern_wire::LogIndex;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -167,7 +167,7 @@ impl Machine {
         let mut answers = Vec::with_capacity(entries.len());
         for (entry, applied) in entries.iter().zip(applied) {
             let answer = logged(entry).map(|_| applied.applied.clone());
-            let mut written = Written { revision: Revision(applied.index), time: applied.time, applied: answer };
+            let mut written = Written { revision: LogIndex(applied.index), time: applied.time, applied: answer };
             if let Some(writer) = logged(entry).and_then(Logged::take_writer) {
                 // It may have given up.
                 let _ = writer.send(Ok(Written { applied: written.applied.take(), ..written }));

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use saltern_store::LogEntry;
 use saltern_store::command::{Applied, Proposal};
 use saltern_wire::codec::{CodecError, Encoded};
-use saltern_wire::{LogicalTime, Revision};
+use saltern_wire::{LogicalTime, LogIndex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -148,7 +148,7 @@ impl<'de> Deserialize<'de> for Logged {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Written {
     /// The entry's index.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// The truth's time at the entry.
     pub time: LogicalTime,
     /// What apply answered; `None` for entries that hold no proposal, and where the writer has its answer already.

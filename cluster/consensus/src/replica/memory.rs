@@ -16,7 +16,7 @@ use saltern_wire::crypto::{Fingerprint, Identity, Signature, Signed};
 use saltern_wire::io::{Address, Clock};
 use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
 use saltern_wire::settings::Settings;
-use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId, RequestId, Revision};
+use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId, RequestId, LogIndex};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -275,7 +275,7 @@ impl Replica for MemoryReplica {
         self.effects.observe(observer);
     }
 
-    fn revision(&self) -> Revision {
+    fn revision(&self) -> LogIndex {
         self.state.revision()
     }
 
@@ -293,7 +293,7 @@ impl Replica for MemoryReplica {
         Ok(ca().sign_message(&wanted.message(&self.state)?))
     }
 
-    async fn confirm(&self, _within: Duration) -> Result<Revision, ProposeError> {
+    async fn confirm(&self, _within: Duration) -> Result<LogIndex, ProposeError> {
         if !self.quorum().fresh {
             return Err(ProposeError::NoQuorum);
         }

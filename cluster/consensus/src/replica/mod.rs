@@ -12,7 +12,7 @@ use crate::raft::subscribers::{Filter, Observer};
 use crate::handle::{Committed, ProposeError, ProposeRequest, Quorum, Consensus};
 use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::crypto::Signature;
-use saltern_wire::{LogicalTime, MasterId, Revision};
+use saltern_wire::{LogicalTime, MasterId, LogIndex};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -34,7 +34,7 @@ pub trait Replica: Send + Sync + 'static {
     /// Has `observer` called with every entry that is applied from now on. It misses none.
     fn observe(&self, observer: Observer);
     /// The newest applied entry.
-    fn revision(&self) -> Revision;
+    fn revision(&self) -> LogIndex;
     /// Whether a majority answers.
     fn quorum(&self) -> Quorum;
     /// The truth's time, estimated from the last applied entry and this machine's monotonic clock.
@@ -50,7 +50,7 @@ pub trait Replica: Send + Sync + 'static {
     /// Has a majority of the masters sign with the CA's key.
     async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned>;
     /// Waits, at most `within`, until everything that was acknowledged anywhere before the call is applied here.
-    async fn confirm(&self, within: Duration) -> Result<Revision, ProposeError>;
+    async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError>;
     /// Writes a command to the log, and waits until this master has applied it.
     ///
     /// Fails as [`Consensus::propose`] does.
@@ -79,7 +79,7 @@ impl Replica for Consensus {
         self.group().machine().observe(observer);
     }
 
-    fn revision(&self) -> Revision {
+    fn revision(&self) -> LogIndex {
         Consensus::revision(self)
     }
 
@@ -103,7 +103,7 @@ impl Replica for Consensus {
         crate::ca::signing::sign(self, wanted).await
     }
 
-    async fn confirm(&self, within: Duration) -> Result<Revision, ProposeError> {
+    async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError> {
         Consensus::confirm(self, within).await
     }
 

@@ -34,7 +34,7 @@ use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;
 use saltern_wire::mine::MineReport;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::CallError;
-use saltern_wire::{JobId, Ordinal, Revision};
+use saltern_wire::{JobId, Ordinal, LogIndex};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -108,7 +108,7 @@ impl Inbox {
     }
 
     /// Records parts of returns; one verdict a part, in order, and a revision that holds them all.
-    pub async fn record(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, Revision), CallError> {
+    pub async fn record(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, LogIndex), CallError> {
         if planted::is(Planted::ReturnAckedBeforeCommit) {
             let (inbox, early) = (self.clone(), vec![Recorded::Committed; parts.len()]);
             tokio::spawn(async move { inbox.commit(asker, parts).await });
@@ -117,7 +117,7 @@ impl Inbox {
         self.commit(asker, parts).await
     }
 
-    async fn commit(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, Revision), CallError> {
+    async fn commit(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, LogIndex), CallError> {
         let weight = parts.iter().map(|part| part.body.len() + ITEM_OVERHEAD_BYTES).sum();
         let place = self.make_room(asker, weight)?;
         let items = parts.into_iter().map(|part| Delivery::Part(asker.ordinal, part));
@@ -130,7 +130,7 @@ impl Inbox {
     }
 
     /// Replicates that a minion has these jobs on its disk.
-    pub async fn accept(&self, asker: Asker, jobs: Vec<JobId>) -> Result<Revision, CallError> {
+    pub async fn accept(&self, asker: Asker, jobs: Vec<JobId>) -> Result<LogIndex, CallError> {
         let place = self.make_room(asker, jobs.len() * ITEM_OVERHEAD_BYTES)?;
         let items = jobs.into_iter().map(|jid| Delivery::Accepted(jid, asker.ordinal));
         self.through(&self.deliveries, asker, place, items).await.map(|(_, revision)| revision)
@@ -138,7 +138,7 @@ impl Inbox {
 
     /// Replicates mine values of a minion. Of those that the truth holds already only the stamp is: without it an older value
     /// that is still on its way through another master would take their place.
-    pub async fn report(&self, asker: Asker, reports: Vec<MineReport>) -> Result<Revision, CallError> {
+    pub async fn report(&self, asker: Asker, reports: Vec<MineReport>) -> Result<LogIndex, CallError> {
         let place = self.make_room(asker, reports.iter().map(weight_of).sum())?;
         let mut revision = self.replica.revision();
         let mut left = reports;
@@ -165,13 +165,13 @@ impl Inbox {
         Ok(revision)
     }
 
-    async fn propose_news(&self, asker: Asker, reports: Vec<MineReport>) -> Result<Revision, CallError> {
+    async fn propose_news(&self, asker: Asker, reports: Vec<MineReport>) -> Result<LogIndex, CallError> {
         let mut batch_queue = BatchQueue::new(REPORT_BOUNDS);
         for report in reports {
             let weight = weight_of(&report);
             batch_queue.push(asker.ordinal.0, report, weight);
         }
-        let mut revision = Revision(0);
+        let mut revision = LogIndex(0);
         while let Some(reports) = batch_queue.poll_batch() {
             let Ok(turn) = tokio::time::timeout(self.left(asker), self.reports.acquire()).await else {
                 return Err(late(&self.rejections));
@@ -226,7 +226,7 @@ impl Inbox {
         asker: Asker,
         place: Arc<Reservation<u32>>,
         items: impl Iterator<Item = K::Item>,
-    ) -> Result<(Vec<K::Verdict>, Revision), CallError> {
+    ) -> Result<(Vec<K::Verdict>, LogIndex), CallError> {
         let claim = Claim::new();
         let verdicts = async {
             let mut answers = Vec::new();
@@ -326,7 +326,7 @@ struct Waiting<K: Kind> {
     claim: SharedClaim,
     /// Held until the item is settled, even if the caller has given up.
     _place: Arc<Reservation<u32>>,
-    answer: oneshot::Sender<Result<(K::Verdict, Revision), CallError>>,
+    answer: oneshot::Sender<Result<(K::Verdict, LogIndex), CallError>>,
 }
 
 /// What carries batches.
@@ -405,7 +405,7 @@ impl Proposer {
         &self,
         items: Vec<K::Item>,
         deadline: Duration,
-    ) -> Result<(Vec<K::Verdict>, Revision), CallError> {
+    ) -> Result<(Vec<K::Verdict>, LogIndex), CallError> {
         let judged: Vec<bool> = items.iter().map(K::is_judged).collect();
         let within = deadline.saturating_sub(self.clock.monotonic());
         let proposed = self.replica.propose(ProposeRequest::bulk(K::command(items)).within(within)).await;
@@ -419,7 +419,7 @@ impl Proposer {
 }
 
 /// What a minion is told of a proposal's outcome.
-pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, Revision), CallError> {
+pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, LogIndex), CallError> {
     let committed = outcome.map_err(|error| refusal_of(&error))?;
     match committed.applied {
         Ok(reply) => Ok((reply, committed.revision)),

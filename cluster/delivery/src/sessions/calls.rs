@@ -17,7 +17,7 @@ use saltern_wire::mine::MineReport;
 use saltern_wire::pillar::LABELS_GRAIN;
 use saltern_wire::session::{Answer, Call, CallError};
 use saltern_wire::value::check_depth;
-use saltern_wire::{JobId, Map, MinionId, Ordinal, Revision};
+use saltern_wire::{JobId, Map, MinionId, Ordinal, LogIndex};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -104,7 +104,7 @@ pub(crate) fn take_cost_of_steps(unpaid_steps: &AtomicU64) -> u32 {
 }
 
 /// Carries out one call; the answer goes with a revision at which it holds.
-pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) -> Result<(Answer, Revision), CallError> {
+pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) -> Result<(Answer, LogIndex), CallError> {
     match call {
         Call::Accept(jobs) => {
             bounded(jobs.len(), "jobs")?;
@@ -140,7 +140,7 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
 }
 
 /// Commits the minion's acceptance of a batched job, and answers whether the minion holds its slot after that entry.
-async fn claim_slot(shared: &Shared, caller: &Caller<'_>, jid: JobId) -> Result<(Answer, Revision), CallError> {
+async fn claim_slot(shared: &Shared, caller: &Caller<'_>, jid: JobId) -> Result<(Answer, LogIndex), CallError> {
     let accepted_at = shared.inbox.accept(caller.asker(), vec![jid]).await?;
 
     // A minion takes a denial as final, so tables that lack the acceptance must not answer.
@@ -209,7 +209,7 @@ fn check_facts(facts: &Map) -> Result<(), CallError> {
 }
 
 /// Replicates a minion's grains if they, its version or its incarnation differ from what the truth holds.
-pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts: Map) -> Result<Revision, CallError> {
+pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts: Map) -> Result<LogIndex, CallError> {
     check_facts(&facts)?;
     facts.shift_remove(LABELS_GRAIN);
     let revision = shared.replica.revision();

@@ -433,7 +433,7 @@ impl SessionTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::Revision;
+    use saltern_wire::LogIndex;
     use saltern_wire::mine::{MineEntry, MineStamp};
     use saltern_wire::session::Answer;
 
@@ -514,7 +514,7 @@ mod tests {
             let (minion, function) = (MinionId::new("web-1").expect("an id"), "f".into());
             let entry = MineEntry { minion, function, value: "x".repeat(bytes).into(), stamp, readers: None };
             let result = Ok(Answer::Mine(vec![entry]));
-            Arc::new(ToMinion::Reply { sequence: 1, revision: Revision(1), result })
+            Arc::new(ToMinion::Reply { sequence: 1, revision: LogIndex(1), result })
         };
         let (session, mut drain) = session(1, 1);
         session.send_queue.push(large(QUEUE_BYTES_MAX));

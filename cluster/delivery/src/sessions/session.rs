@@ -39,7 +39,7 @@ use saltern_wire::freshness::Nonce;
 use saltern_wire::session::{
     Answer, Attach, Call, Grant, KeyStatus, MoveReason, CallError, SessionRole, ToMaster, ToMinion,
 };
-use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal, Revision};
+use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal, LogIndex};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -557,7 +557,7 @@ async fn answer(
     ordinal: Ordinal,
     deadline: Duration,
     call: Call,
-) -> Result<(Answer, Revision), CallError> {
+) -> Result<(Answer, LogIndex), CallError> {
     let left = || deadline.saturating_sub(shared.io.clock.monotonic());
     let _memory = shared.value_memory.reserve(ordinal, &call).inspect_err(|_| {
         shared.rejections.refuse_of(Reason::SessionCalls, who.minion.as_str());

@@ -13,7 +13,7 @@ use saltern_wire::api::Submit;
 use saltern_wire::plan::{HASH_KEY, PlanId, Startup};
 use saltern_wire::session::{Answer, CallError};
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{Map, Ordinal, RequestId, Revision};
+use saltern_wire::{Map, Ordinal, RequestId, LogIndex};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Sessions {
 }
 
 /// The hashes that the caller answered to a plan in time.
-pub(super) async fn plan(shared: &Shared, caller: &Caller<'_>, id: PlanId) -> Result<(Answer, Revision), CallError> {
+pub(super) async fn plan(shared: &Shared, caller: &Caller<'_>, id: PlanId) -> Result<(Answer, LogIndex), CallError> {
     let read = || hashes(shared.replica.tables(), id, caller.ordinal);
     let mut hashes = read()?;
     if hashes.is_none() {
@@ -91,7 +91,7 @@ pub(super) async fn startup(
     caller: &Caller<'_>,
     agent: u64,
     startup: Startup,
-) -> Result<(Answer, Revision), CallError> {
+) -> Result<(Answer, LogIndex), CallError> {
     let (state, submit) = (shared.replica.tables(), submission(caller, startup)?);
     let jobs = shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
     let Some(request) = unused_request(state, caller, agent)? else {

@@ -8,7 +8,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode, Submit, Submitted};
 use saltern_wire::function::KILL_JOB;
-use saltern_wire::{JobId, Map, RequestId, Revision, Value};
+use saltern_wire::{JobId, Map, RequestId, LogIndex, Value};
 use std::time::Duration;
 
 impl Jobs {
@@ -20,7 +20,7 @@ impl Jobs {
         actor: Actor,
         request: RequestId,
         within: Duration,
-    ) -> Result<(Submitted, Revision), ApiError> {
+    ) -> Result<(Submitted, LogIndex), ApiError> {
         let held = self.replica.tables().job(&jid);
         let held = held.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
         let Some(held) = held else {

@@ -33,7 +33,7 @@ use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::batch::{BatchPolicy, WHOLE_MS};
 use saltern_wire::trace::TraceParent;
 use saltern_wire::value::check_depth;
-use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, RequestId, Revision};
+use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, RequestId, LogIndex};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,7 +138,7 @@ impl Jobs {
         submit: Submit,
         user: &str,
         request: RequestId,
-    ) -> Result<(Submitted, Revision), ApiError> {
+    ) -> Result<(Submitted, LogIndex), ApiError> {
         self.submit_for(Asker { actor: None, trace: None, user, chosen: None }, submit, request, PROPOSE_TIMEOUT).await
     }
 
@@ -150,7 +150,7 @@ impl Jobs {
         submit: Submit,
         request: RequestId,
         within: Duration,
-    ) -> Result<(Submitted, Revision), ApiError> {
+    ) -> Result<(Submitted, LogIndex), ApiError> {
         let user = actor.name.clone();
         let asker = Asker { actor: Some(actor), trace, user: &user, chosen: None };
         self.submit_for(asker, submit, request, within).await
@@ -162,7 +162,7 @@ impl Jobs {
         submit: Submit,
         request: RequestId,
         within: Duration,
-    ) -> Result<(Submitted, Revision), ApiError> {
+    ) -> Result<(Submitted, LogIndex), ApiError> {
         check(&submit, user)?;
         let mut call = invocation(&submit)?;
         let state = self.replica.tables();
@@ -242,7 +242,7 @@ impl Jobs {
     }
 
     /// The first answer to this request, if this master has applied it: a retry finds it even if the target has changed.
-    fn recall(&self, request: RequestId) -> Result<Option<(Submitted, Revision)>, ApiError> {
+    fn recall(&self, request: RequestId) -> Result<Option<(Submitted, LogIndex)>, ApiError> {
         let answered = self.replica.tables().answer_to(request);
         let answered = answered.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
         Ok(answered.and_then(|(revision, applied)| match applied {
@@ -265,7 +265,7 @@ impl Jobs {
         Opening { job, batch_policy, actor }: Opening,
         request: RequestId,
         within: Duration,
-    ) -> Result<Option<(Submitted, Revision)>, ApiError> {
+    ) -> Result<Option<(Submitted, LogIndex)>, ApiError> {
         let command = Command::Job(match batch_policy {
             None => JobCommand::Open { job },
             Some(batch_policy) => JobCommand::OpenBatch { job, policy: batch_policy },

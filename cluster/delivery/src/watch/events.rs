@@ -21,7 +21,7 @@ use saltern_wire::job::{Job, OutcomeKind, ReturnRecord};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::{MasterList, MasterRecord};
 use saltern_wire::batch::EndReason;
-use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Revision, Value};
+use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, LogIndex, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -158,7 +158,7 @@ fn gap(after: Cursor, floor: u64, time: LogicalTime) -> Event {
         "_stamp": time,
     });
     let Cursor { revision, position } = Cursor::behind(floor);
-    Event { tag: "salt/gap".into(), revision: Revision(revision), position, time, data }
+    Event { tag: "salt/gap".into(), revision: LogIndex(revision), position, time, data }
 }
 
 /// The next master that says that it takes part no more. One that was missed stands in the cluster's status.
@@ -180,16 +180,16 @@ fn of_quarantined(master: MasterId, cause: &str, state: &Tables, time: LogicalTi
     let master_list = state.master_list()?.peek().ok()?;
     let name = &master_list.master(master)?.name;
     let data = json!({ "id": master, "name": name, "quarantined": cause, "_stamp": time });
-    Some(Event { tag: format!("salt/master/{name}"), revision: Revision(0), position: 0, time, data })
+    Some(Event { tag: format!("salt/master/{name}"), revision: LogIndex(0), position: 0, time, data })
 }
 
 fn lag(missed: u64, time: LogicalTime) -> Event {
-    Event { tag: "salt/lag".into(), revision: Revision(0), position: 0, time, data: json!({ "missed": missed }) }
+    Event { tag: "salt/lag".into(), revision: LogIndex(0), position: 0, time, data: json!({ "missed": missed }) }
 }
 
 /// The event of something that this master noticed about a client or minion that asks too much, or about itself.
 fn of_notice(notice: Notice, time: LogicalTime) -> Event {
-    Event { tag: notice.tag, revision: Revision(0), position: 0, time, data: notice.data }
+    Event { tag: notice.tag, revision: LogIndex(0), position: 0, time, data: notice.data }
 }
 
 /// The events of one applied entry. `state` gives what an effect only names: functions, operators, ids.

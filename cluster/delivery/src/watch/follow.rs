@@ -12,7 +12,7 @@ use saltern_store::{AppliedEntry, StoreError};
 use saltern_wire::api::JobEvent;
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::master::MasterList;
-use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, Revision};
+use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, LogIndex};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -205,7 +205,7 @@ impl Follower {
         self.queue.push_back(Telling::Event(JobEvent::Batch(batch)));
     }
 
-    fn finish(&mut self, revision: Revision) {
+    fn finish(&mut self, revision: LogIndex) {
         if !self.done {
             self.done = true;
             self.queue.push_back(Telling::Event(JobEvent::Done { revision }));

@@ -10,7 +10,7 @@ use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::MasterList;
 use saltern_wire::batch::TURN_CLOSES_MS;
-use saltern_wire::{JobId, LogicalTime, MinionId, Revision};
+use saltern_wire::{JobId, LogicalTime, MinionId, LogIndex};
 
 /// What is known of one minion's part.
 #[derive(Debug, Clone, PartialEq)]
@@ -28,7 +28,7 @@ pub struct Known {
     /// When it was taken.
     pub opened: LogicalTime,
     /// The entry that opened it.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// For how many minions it is.
     pub targeted: u64,
     /// How long it may be accepted, in milliseconds. In a batch this counts from the beginning of the minion's turn.
@@ -313,7 +313,7 @@ mod tests {
             user: "root".into(),
             by: "m1".into(),
             opened: at(0),
-            revision: Revision(42),
+            revision: LogIndex(42),
             targeted: 2,
             ttl_ms: 60_000,
             batched: false,

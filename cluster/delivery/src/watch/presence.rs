@@ -15,7 +15,7 @@ use crate::presence::Change;
 use saltern_store::Tables;
 use saltern_wire::event::Event;
 use saltern_wire::master::master_name;
-use saltern_wire::{LogicalTime, MasterId, MinionId, Revision, Value};
+use saltern_wire::{LogicalTime, MasterId, MinionId, LogIndex, Value};
 use serde_json::json;
 
 /// Minions in one event: a line of 50 KiB or so, which every reader of a stream takes at once.
@@ -30,7 +30,7 @@ const STARTS_MAX: usize = 100;
 pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> Vec<Event> {
     let master_list = state.master_list().and_then(|signed| signed.peek().ok());
     let name = |master| master_name(master_list.as_ref(), master);
-    let event = |tag: &str, data: Value| Event { tag: tag.to_owned(), revision: Revision(0), position: 0, time, data };
+    let event = |tag: &str, data: Value| Event { tag: tag.to_owned(), revision: LogIndex(0), position: 0, time, data };
     let mut events = Vec::new();
     // Salt's event does not report moves.
     let turned: Vec<(&MinionId, bool)> = {
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(data("salt/minion/disconnected")["minions"], lost, "a master that is gone is known by its number");
         let moved = &data("salt/minion/moved")["minions"];
         assert_eq!((&moved[0]["id"], &moved[0]["from"]), (&json!("web-3"), &json!("master 7")));
-        assert!(events.iter().all(|event| event.revision == Revision(0)));
+        assert!(events.iter().all(|event| event.revision == LogIndex(0)));
         assert_eq!(data("salt/minion/web-1/start")["cmd"], "_minion_event");
     }
 

@@ -203,12 +203,12 @@ fn weigh_value(value: &Value) -> usize {
 mod tests {
     use super::*;
     use saltern_store::command::Reply;
-    use saltern_wire::{LogicalTime, MinionId, Revision};
+    use saltern_wire::{LogicalTime, MinionId, LogIndex};
 
     /// An entry with so many events; none is an entry that tells nothing.
     fn entry(index: u64, events: u32) -> Arc<AppliedEntry> {
         let effect = |_| Effect::Facts { minion: MinionId::new("web-1").expect("an id") };
-        let (revision, time) = (Revision(index), LogicalTime::from_unix_micros(index));
+        let (revision, time) = (LogIndex(index), LogicalTime::from_unix_micros(index));
         Arc::new(AppliedEntry {
             index,
             revision,

@@ -9,7 +9,7 @@ use saltern_wire::archive::{ArchiveHead, ArchiveMember, FORMAT, Writer};
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::TreeKind;
 use saltern_wire::master::MasterRecord;
-use saltern_wire::{LogicalTime, Revision};
+use saltern_wire::{LogicalTime, LogIndex};
 use std::ops::ControlFlow;
 
 /// Why an archive was not written to its end.
@@ -33,7 +33,7 @@ pub enum ArchiveWriteError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
     /// The point in the log.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// The truth's time at that point.
     pub time: LogicalTime,
     /// Length, in bytes.

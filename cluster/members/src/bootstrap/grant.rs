@@ -30,7 +30,7 @@ use saltern_wire::api::{
 use saltern_wire::crypto::{SignatureError, Signed};
 use saltern_wire::limits::MASTERS_MAX;
 use saltern_wire::master::{MasterList, Endpoints, MasterRecord, MasterState};
-use saltern_wire::{MasterId, RequestId, Revision};
+use saltern_wire::{MasterId, RequestId, LogIndex};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -50,7 +50,7 @@ pub async fn create_token(
     credentials: &Credentials,
     request: &JoinTokenRequest,
     name: RequestId,
-) -> Result<(JoinTokenView, Revision), ApiError> {
+) -> Result<(JoinTokenView, LogIndex), ApiError> {
     if !(1..=TOKEN_TTL_MS_MAX).contains(&request.ttl_ms) {
         let message = format!("a token cannot live for {} ms: use 1 to {TOKEN_TTL_MS_MAX}", request.ttl_ms);
         return Err(ApiError::new(ApiErrorCode::Invalid, message));
@@ -132,7 +132,7 @@ pub async fn issue(
     credentials: &Credentials,
     applicant: &Applicant<'_>,
     request: Option<RequestId>,
-) -> Result<(JoinGrant, Revision), ApiError> {
+) -> Result<(JoinGrant, LogIndex), ApiError> {
     let Applicant { joiner, right } = applicant;
     let (name, public_key) = (joiner.name.clone(), joiner.public_key);
     let (command, gone) = match *right {
@@ -158,8 +158,8 @@ async fn admit(
     newcomer: &Joiner,
     gone: Option<MasterId>,
     master: MasterId,
-    joined: Revision,
-) -> Result<(JoinGrant, Revision), ApiError> {
+    joined: LogIndex,
+) -> Result<(JoinGrant, LogIndex), ApiError> {
     let state = replica.tables();
     let busy = |error: CaError| ApiError::new(ApiErrorCode::Busy, error.to_string());
     let signature = replica.sign(&Signable::Certificate(master)).await?;
@@ -250,8 +250,8 @@ async fn enter(
     replica: &dyn Replica,
     mut record: MasterRecord,
     gone: Option<MasterId>,
-    joined: Revision,
-) -> Result<(Signed<MasterList>, Revision), ApiError> {
+    joined: LogIndex,
+) -> Result<(Signed<MasterList>, LogIndex), ApiError> {
     for _ in 0..MASTER_LIST_ATTEMPTS {
         // Another one that was decided on goes first.
         settle(replica).await?;

@@ -37,7 +37,7 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::master::{MasterState, VOTERS_MAX};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::KeyStatus;
-use saltern_wire::{RequestId, Revision};
+use saltern_wire::{RequestId, LogIndex};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -529,7 +529,7 @@ impl World {
     /// Whether every master has applied the same entries.
     fn agree(&self) -> bool {
         let applied = self.masters.iter().map(|master| Some(master.open.borrow().as_ref()?.1.revision()));
-        let applied: BTreeSet<Option<Revision>> = applied.collect();
+        let applied: BTreeSet<Option<LogIndex>> = applied.collect();
         applied.len() == 1 && !applied.contains(&None)
     }
 

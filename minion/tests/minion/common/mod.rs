@@ -18,7 +18,7 @@ use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::freshness::{FreshnessProof, Newest, NonceTree};
 use saltern_wire::handshake::slot::Slot;
-use saltern_wire::id::{Ordinal, Revision};
+use saltern_wire::id::{Ordinal, LogIndex};
 use saltern_wire::io::{Address, Disk, Io, Link, Transport};
 use saltern_wire::job::{Job, Outcome, Recorded};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
@@ -462,7 +462,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                         }
                     }
                     let result = handle_call(&world, call);
-                    said.push(ToMinion::Reply { sequence, revision: Revision(1), result });
+                    said.push(ToMinion::Reply { sequence, revision: LogIndex(1), result });
                 }
                 Ok(ToMaster::Want { bytes }) => {
                     world.truth.lock().wants.push(bytes);

@@ -13,7 +13,7 @@ use saltern_client::ClientError;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;
-use saltern_wire::{Revision, Value};
+use saltern_wire::{LogIndex, Value};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -62,7 +62,7 @@ struct Watch {
     /// How many events are still wanted, if there is an end.
     left: Option<u64>,
     /// The last event of the log that was shown or passed over: its revision and position.
-    last: Option<(Revision, u32)>,
+    last: Option<(LogIndex, u32)>,
     /// Where the next stream begins.
     from: Option<String>,
 }
@@ -140,7 +140,7 @@ impl Watch {
     }
 
     fn is_new(&mut self, event: &Event) -> bool {
-        if event.revision == Revision(0) {
+        if event.revision == LogIndex(0) {
             return true;
         }
         let at = Some((event.revision, event.position));
@@ -193,7 +193,7 @@ mod tests {
     fn event(revision: u64, position: u32, tag: &str) -> Event {
         Event {
             tag: tag.into(),
-            revision: Revision(revision),
+            revision: LogIndex(revision),
             position,
             time: LogicalTime::from_unix_micros(1_795_392_390_290_718),
             data: json!({"jid": "20261123000630290128"}),

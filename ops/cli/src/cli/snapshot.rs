@@ -15,7 +15,7 @@ use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::archive::{ArchiveError, ArchiveHead, ArchiveMember, Part, Reader, Verified};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
-use saltern_wire::{ClusterId, LogicalTime, Revision, Value};
+use saltern_wire::{ClusterId, LogicalTime, LogIndex, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -195,7 +195,7 @@ pub(super) struct ArchiveFacts<'a> {
     file: String,
     cluster: &'a ClusterId,
     generation: &'a u64,
-    revision: &'a Revision,
+    revision: &'a LogIndex,
     time: &'a LogicalTime,
     written_by: &'a str,
     ca_fingerprint: Fingerprint,

@@ -229,7 +229,7 @@ impl<'a> From<&'a ReturnView> for Return<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::Revision;
+    use saltern_wire::LogIndex;
     use serde_json::json;
 
     fn id(text: &str) -> MinionId {
@@ -278,7 +278,7 @@ mod tests {
         assert_eq!(tally.handle_event(gone("web-b", "expired")), Step::Nothing);
         assert_eq!(tally.handle_event(returned("web-a", json!(true), 1)), Step::Returned(id("web-a")));
         assert!(tally.is_settled() && tally.missing().is_empty());
-        assert_eq!(tally.handle_event(JobEvent::Done { revision: Revision(9) }), Step::Done);
+        assert_eq!(tally.handle_event(JobEvent::Done { revision: LogIndex(9) }), Step::Done);
         assert_eq!(tally.exit_code(), 1);
     }
 

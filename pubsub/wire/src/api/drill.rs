@@ -13,7 +13,7 @@
 //! [`super::drills`].
 
 use crate::crypto::Fingerprint;
-use crate::id::{MinionId, Revision};
+use crate::id::{MinionId, LogIndex};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -286,7 +286,7 @@ pub struct DrillView {
     pub canary: u64,
     /// The canary write's own entry, if this answers one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub committed: Option<Revision>,
+    pub committed: Option<LogIndex>,
     /// Room on its disk, in hundredths of the reserve.
     #[serde(default)]
     pub free_space_percent: u64,

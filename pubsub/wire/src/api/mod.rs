@@ -32,7 +32,7 @@ pub use history::{JobHistory, HistoryStepKind, HistoryStep};
 pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 
 use crate::crypto::Fingerprint;
-use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal, Revision};
+use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal, LogIndex};
 use crate::job::Progress;
 use crate::key::KeyState;
 use crate::master::{Endpoints, MasterState};
@@ -63,7 +63,7 @@ pub const EVENTS_KEEPALIVE_MS: u64 = 3_000;
 #[schemars(rename = "Answer_{T}")]
 pub struct Answer<T> {
     /// What the answering master had applied.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// The truth's time at that revision.
     pub as_of: LogicalTime,
     /// Milliseconds since the master last had quorum contact, if its lease has passed: the answer may be old.
@@ -331,7 +331,7 @@ pub enum JobEvent {
     /// Every targeted minion is settled. Last event of the stream.
     Done {
         /// What the master had applied.
-        revision: Revision,
+        revision: LogIndex,
     },
 }
 

@@ -1,6 +1,6 @@
 //! Backups.
 
-use crate::id::Revision;
+use crate::id::LogIndex;
 use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ pub struct BackupStatus {
     pub newest: Option<String>,
     /// Its point in the log, if this process wrote it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<Revision>,
+    pub revision: Option<LogIndex>,
     /// The truth's time at that point, if this process wrote it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<LogicalTime>,

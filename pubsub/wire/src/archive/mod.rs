@@ -27,7 +27,7 @@ pub use write::Writer;
 use crate::codec::Encoded;
 use crate::crypto::identity::Statement;
 use crate::crypto::{PublicKey, Signed};
-use crate::id::{ClusterId, MasterId, Revision};
+use crate::id::{ClusterId, MasterId, LogIndex};
 use crate::master::Certificate;
 use crate::time::LogicalTime;
 use schemars::JsonSchema;
@@ -76,7 +76,7 @@ pub struct ArchiveHead {
     /// The cluster's CA.
     pub ca: PublicKey,
     /// The point in the log: everything up to it is in here, and nothing behind it.
-    pub revision: Revision,
+    pub revision: LogIndex,
     /// The truth's time at that point.
     pub time: LogicalTime,
     /// The master that wrote it.

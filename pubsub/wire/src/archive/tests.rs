@@ -14,7 +14,7 @@ fn head() -> ArchiveHead {
         cluster: ClusterId::from_bytes([5; 16]),
         generation: 3,
         ca: identity(1).public_key(),
-        revision: Revision(77),
+        revision: LogIndex(77),
         time: LogicalTime::from_unix_micros(1_795_392_390_000_000),
         by: MasterId(2),
         members: vec![ArchiveMember { id: MasterId(2), name: "m2".into(), region: "eu".into(), zone: "a".into() }],

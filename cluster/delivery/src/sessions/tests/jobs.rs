@@ -38,7 +38,7 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
         assert!(offer.remaining_ms <= 60_000 && offer.remaining_ms > 50_000, "{}", offer.remaining_ms);
         let (revision, answer) = minion.call(Call::Accept(vec![jid])).await;
         assert_eq!(answer, Ok(Answer::Done));
-        assert!(revision > Revision(0));
+        assert!(revision > LogIndex(0));
         assert_eq!(give_back(minion, jid).await, Recorded::Committed);
         assert_eq!(give_back(minion, jid).await, Recorded::Duplicate);
     }

@@ -32,7 +32,7 @@ use saltern_wire::io::{Fanout, Transport};
 use saltern_wire::session::{Answer, Call, Grant, CallError, SessionRole};
 use saltern_wire::settings::Settings;
 use saltern_wire::target::Target;
-use saltern_wire::{JobId, MasterId, RequestId, Revision};
+use saltern_wire::{JobId, MasterId, RequestId, LogIndex};
 use std::collections::BTreeMap;
 use tokio_util::sync::DropGuard;
 
@@ -351,7 +351,7 @@ impl Minion {
         tokio::time::timeout(within, credit).await.ok()
     }
 
-    pub(super) async fn call(&mut self, call: Call) -> (Revision, Result<Answer, CallError>) {
+    pub(super) async fn call(&mut self, call: Call) -> (LogIndex, Result<Answer, CallError>) {
         self.sequence += 1;
         let sequence = self.sequence;
         let call = ToMaster::Call { sequence, deadline_ms: 10_000, call };

@@ -2,7 +2,7 @@
 
 use super::{config, names};
 use crate::bootstrap::{self, JoinError, Joined, grant, init, join, pending, token};
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::post;
 use axum::{Json, Router};
@@ -30,7 +30,7 @@ use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, Signature};
 use saltern_wire::io::Address;
 use saltern_wire::master::{MasterList, MasterState};
-use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
+use saltern_wire::{LogicalTime, MasterId, RequestId, LogIndex};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +121,7 @@ impl Replica for FirstMaster {
         self.effects.subscribe()
     }
     fn observe(&self, _: saltern_consensus::raft::subscribers::Observer) {}
-    fn revision(&self) -> Revision {
+    fn revision(&self) -> LogIndex {
         self.state.revision()
     }
     fn quorum(&self) -> Quorum {
@@ -133,7 +133,7 @@ impl Replica for FirstMaster {
     async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
         Ok(self.ca_key().sign_alone(&wanted.message(&self.state)?))
     }
-    async fn confirm(&self, _: Duration) -> Result<Revision, ProposeError> {
+    async fn confirm(&self, _: Duration) -> Result<LogIndex, ProposeError> {
         Ok(self.revision())
     }
     async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
@@ -153,7 +153,7 @@ type Granted = Result<Json<Answer<JoinGrant>>, (StatusCode, Json<ApiErrorBody>)>
 
 /// What `/v1/cluster/join` does, without the rest of a master.
 async fn answer(
-    Shared(first_master): Shared<Arc<FirstMaster>>,
+    State(first_master): State<Arc<FirstMaster>>,
     headers: axum::http::HeaderMap,
     Json(request): Json<JoinRequest>,
 ) -> Granted {

@@ -112,7 +112,7 @@ fn stamp(time: LogicalTime) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::Revision;
+    use saltern_wire::LogIndex;
 
     const GOLDEN: &str = include_str!("../../../tests/golden/events.txt");
 
@@ -123,7 +123,7 @@ mod tests {
         let text = data["_stamp"].as_str().expect("a stamp").replace("+00:00", "Z");
         let at: jiff::Timestamp = text.parse().expect("a time");
         let time = LogicalTime::from_unix_micros(u64::try_from(at.as_microsecond()).expect("after 1970"));
-        Event { tag: tag.into(), revision: Revision(1), position: 0, time, data }
+        Event { tag: tag.into(), revision: LogIndex(1), position: 0, time, data }
     }
 
     #[test]
