@@ -29,7 +29,9 @@ pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<Stri
     let seen = Arc::new(Mutex::new(Seen { last: started, longest: Duration::ZERO, count: 0 }));
     let mut writers = JoinSet::new();
     for number in 0..WRITERS {
-        let (bench, clock, seen) = (bench.clone(), Arc::clone(&clock), Arc::clone(&seen));
+        let bench = bench.clone();
+        let clock = Arc::clone(&clock);
+        let seen = Arc::clone(&seen);
         writers.spawn(async move {
             while clock.monotonic() < end {
                 let write = bench.consensus.propose(ProposeRequest::control(load::note(&bench, number)));

@@ -116,7 +116,8 @@ pub async fn returns_of_one_job(bench: &Bench) -> anyhow::Result<Map<String, Val
     let started = bench.io.clock.monotonic();
     let mut all = JoinSet::new();
     for ordinal in 1..=minions {
-        let (bench, small) = (bench.clone(), Arc::clone(&small));
+        let bench = bench.clone();
+        let small = Arc::clone(&small);
         all.spawn(async move { give_back(&bench, Ordinal(ordinal), for_job(&small, jid)).await });
     }
     let mut refused = 0;
@@ -133,7 +134,8 @@ pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>>
     let left = Arc::new(AtomicU64::new(mib * 1024 * 1024 / FILL_BYTES as u64));
     let mut fillers = JoinSet::new();
     for _ in 0..FILLERS {
-        let (bench, left) = (bench.clone(), Arc::clone(&left));
+        let bench = bench.clone();
+        let left = Arc::clone(&left);
         fillers.spawn(async move {
             while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
                 let (jid, ordinal) = bench.stock.take().await?;
@@ -157,7 +159,9 @@ pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Res
     if large {
         let huge = Arc::new(parts(&outcome(RETURN_BYTES_MAX - 1024, &*bench.io.entropy))?);
         for _ in 0..LARGE_SENDERS {
-            let (bench, huge, sending) = (bench.clone(), Arc::clone(&huge), Arc::clone(&sending));
+            let bench = bench.clone();
+            let huge = Arc::clone(&huge);
+            let sending = Arc::clone(&sending);
             senders.spawn(async move { send_large(&bench, &huge, &sending).await });
         }
     }
@@ -219,7 +223,9 @@ where
     let end = started + within;
     let mut tasks = JoinSet::new();
     for writer in 0..writers {
-        let (bench, clock, write) = (bench.clone(), Arc::clone(&clock), write.clone());
+        let bench = bench.clone();
+        let clock = Arc::clone(&clock);
+        let write = write.clone();
         tasks.spawn(async move {
             let mut tally = Tally::default();
             loop {

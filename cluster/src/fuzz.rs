@@ -346,7 +346,8 @@ fn fuzz_state_return() {
 fn fuzz_token_request() {
     let made = br#"{"name":"ci","role":"operator","functions":["test.*","[a-c]x"],"targets":["web-*"],"ttl_ms":60000}"#;
     saltern_wire::keep!("token_request", "operator", made[..]);
-    let (web, db) = ("web-1".parse().expect("an id"), "db-1".parse().expect("an id"));
+    let web = "web-1".parse().expect("an id");
+    let db = "db-1".parse().expect("an id");
     saltern_wire::fuzz!("token_request", Limits::TARGET, |bytes: &[u8]| {
         let Some(request) = body::<TokenRequest>(bytes) else { return false };
         let grant = request.grant();

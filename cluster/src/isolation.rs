@@ -97,8 +97,11 @@ mod tests {
     #[test]
     fn each_kind_of_work_has_its_priority_whichever_thread_asks_for_it() {
         let nice = || rustix::process::getpriority_process(None).expect("one's own");
-        let (own, common, isolation) = (nice(), common().expect("threads"), Isolation::start().expect("threads"));
-        let (group, sessions) = (isolation.group.clone(), isolation.sessions.clone());
+        let own = nice();
+        let common = common().expect("threads");
+        let isolation = Isolation::start().expect("threads");
+        let group = isolation.group.clone();
+        let sessions = isolation.sessions.clone();
         let long = common.handle().clone();
         let found = common.block_on(async {
             let [group, sessions] = [group, sessions].map(|runtime| {

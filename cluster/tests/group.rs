@@ -230,7 +230,8 @@ async fn write(group: &Group) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_on_request() {
-    let (net, tasks) = (Arc::new(Net::default()), TaskTracker::new());
+    let net = Arc::new(Net::default());
+    let tasks = TaskTracker::new();
     let groups = three(&net, &tasks).await;
     write(&groups[0]).await;
     let before = groups[0].leader_state();
@@ -243,7 +244,8 @@ async fn leadership_is_handed_over_on_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_is_back() {
-    let (net, tasks) = (Arc::new(Net::default()), TaskTracker::new());
+    let net = Arc::new(Net::default());
+    let tasks = TaskTracker::new();
     let groups = three(&net, &tasks).await;
     let before = groups[0].leader_state();
     net.cut.lock().insert(MasterId(3));
@@ -271,7 +273,8 @@ async fn follow(group: &Group, beats: usize) -> Option<Duration> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disks_that_hang_depose_no_leader() {
-    let (net, tasks) = (Arc::new(Net::default()), TaskTracker::new());
+    let net = Arc::new(Net::default());
+    let tasks = TaskTracker::new();
     let groups = three(&net, &tasks).await;
     let before = groups[0].leader_state();
     let hanging = [2, 3].map(|id| net.disk(MasterId(id)).hang());
@@ -291,11 +294,13 @@ async fn disks_that_hang_depose_no_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_not() {
-    let (net, tasks) = (Arc::new(Net::default()), TaskTracker::new());
+    let net = Arc::new(Net::default());
+    let tasks = TaskTracker::new();
     let groups = three(&net, &tasks).await;
     assert!(groups[0].leading().is_settled && !groups[1].leading().is_settled, "only a leader settles anything");
     // Heartbeats alone carry it on, again and again.
-    let (second, third) = (follow(&groups[1], 5).await, follow(&groups[2], 5).await);
+    let second = follow(&groups[1], 5).await;
+    let third = follow(&groups[2], 5).await;
     assert!(second.is_some() && third.is_some());
     net.cut.lock().insert(MasterId(3));
     until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 5).await;
@@ -314,7 +319,9 @@ const FLOOD_BYTES: usize = 200 * 1024;
 /// On one thread, so that the flood does not land while the test waits for a core.
 #[tokio::test]
 async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
-    let (net, tasks, id) = (Arc::new(Net::default()), TaskTracker::new(), MasterId(1));
+    let net = Arc::new(Net::default());
+    let tasks = TaskTracker::new();
+    let id = MasterId(1);
     let (group, mesh) = member_with_mesh(id, &net, &tasks).await;
     group.bootstrap(id, &address(id)).await.expect("the only member");
     until(&group, "a leader", |state| state.is_self).await;
@@ -328,7 +335,9 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     let landed = Arc::new(AtomicUsize::new(0));
     let mut flood = tokio::task::JoinSet::new();
     for _ in 0..FLOOD {
-        let (consensus, command, landed) = (consensus.clone(), command.clone(), Arc::clone(&landed));
+        let consensus = consensus.clone();
+        let command = command.clone();
+        let landed = Arc::clone(&landed);
         flood.spawn(async move {
             let proposed = consensus.propose(ProposeRequest::bulk(command)).await;
             landed.fetch_add(1, Ordering::Relaxed);

@@ -53,7 +53,8 @@ fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
 fn complaints(feature: &str, debug_assertions: &str, dir: &Path) -> String {
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
     command.args(["--edition", "2024", "--crate-type", "lib", "--crate-name", "wire", "--emit", "metadata"]);
-    let (feature, assertions) = (format!("feature=\"{feature}\""), format!("debug-assertions={debug_assertions}"));
+    let feature = format!("feature=\"{feature}\"");
+    let assertions = format!("debug-assertions={debug_assertions}");
     command.args(["--cfg", &feature, "-C", &assertions]);
     command.arg("--out-dir").arg(dir).arg(root().join("pubsub/wire/src/lib.rs"));
     let output = command.output().expect("rustc runs");
@@ -100,7 +101,8 @@ fn program(dir: &Path, more: &str) -> Vec<u8> {
     }
     text.push_str(more);
     text.push_str("}\n");
-    let (source, built) = (dir.join("passes.rs"), dir.join("passes"));
+    let source = dir.join("passes.rs");
+    let built = dir.join("passes");
     std::fs::write(&source, text).expect("a file");
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
     let output =
@@ -129,8 +131,10 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
         program(dir.path(), "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n");
     assert!(holds(&control, POINTS[0].name), "the control: a name that is used is found");
     let binaries = Binaries::find().expect("the programs are built");
-    let (master, minion) = (std::fs::read(binaries.master), std::fs::read(binaries.minion));
-    let (master, minion) = (master.expect("a program"), minion.expect("a program"));
+    let master = std::fs::read(binaries.master);
+    let minion = std::fs::read(binaries.minion);
+    let master = master.expect("a program");
+    let minion = minion.expect("a program");
     for point in POINTS {
         let program = match point.program {
             Program::Master => &master,

@@ -316,7 +316,8 @@ mod tests {
         let mut delivery = filled(&[10, 10, 10]);
         let (_, flight) = delivery.next_call(usize::MAX, none).expect("three wait");
         assert!(delivery.handle_invalid(&flight, "too large").is_empty());
-        let (mut aside, mut done) = (0, 0);
+        let mut aside = 0;
+        let mut done = 0;
         while let Some((parts, flight)) = delivery.next_call(usize::MAX, none) {
             assert_eq!(parts.len(), 1, "alone");
             if parts[0].jid == jid(1) {

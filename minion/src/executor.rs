@@ -151,8 +151,11 @@ impl InProcess {
         run: impl Future<Output = Outcome> + Send + 'static,
         ended: UnboundedSender<JobId>,
     ) {
-        let (jid, token) = (work.jid, CancellationToken::new());
-        let (jobs, disk, outbox) = (Arc::clone(&self.jobs), Arc::clone(&self.disk), self.outbox.clone());
+        let jid = work.jid;
+        let token = CancellationToken::new();
+        let jobs = Arc::clone(&self.jobs);
+        let disk = Arc::clone(&self.disk);
+        let outbox = self.outbox.clone();
         let function = work.function.clone();
         jobs.lock().insert(jid, (work, token.clone()));
         self.tasks.spawn(async move {

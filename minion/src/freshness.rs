@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_master_list_needs_a_proof_from_a_majority_and_the_proof_expires() {
-        let (ca, mut freshness) = (Identity::from_seed([1; 32]), Freshness::default());
+        let ca = Identity::from_seed([1; 32]);
+        let mut freshness = Freshness::default();
         assert!(!freshness.is_newest((1, 3), HOUR));
         let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
         assert_eq!(freshness.question(false, HOUR, || [8; 32]), None, "it was asked a moment ago");
@@ -109,9 +110,11 @@ mod tests {
     fn a_proof_counts_from_the_drawing_of_its_nonce_for_as_long_as_the_majority_says() {
         let ca = Identity::from_seed([1; 32]);
         for (setting, counts_for) in [(3600, HOUR), (72 * 3600, HOUR * 72), (0, COUNTS_FOR_MIN)] {
-            let (mut freshness, end) = (Freshness::default(), HOUR + counts_for);
+            let mut freshness = Freshness::default();
+            let end = HOUR + counts_for;
             let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
-            let (held_back, late) = (proof_for(setting, nonce, (1, 3), &ca), end - Duration::from_secs(1));
+            let held_back = proof_for(setting, nonce, (1, 3), &ca);
+            let late = end - Duration::from_secs(1);
             assert_eq!(freshness.question(true, late, || [8; 32]), Some(nonce));
             freshness.handle_proof(&ca.public_key(), &held_back).expect("genuine");
             assert_eq!(freshness.question(false, late, || [8; 32]), Some([8; 32]), "an old answer is renewed at once");

@@ -183,7 +183,8 @@ impl Offers {
 impl Scene {
     fn new() -> Self {
         let rules = testing::rules(Ledger::default());
-        let (disk, delivery) = (Vec::new(), Delivery::default());
+        let disk = Vec::new();
+        let delivery = Delivery::default();
         Self { rules, delivery, disk, running: [false; JOBS], starts: [0; JOBS], outcomes: [0; JOBS] }
     }
 

@@ -170,7 +170,8 @@ struct Scan {
 /// Reads every good record, looking for the next one behind bad bytes.
 fn scan(bytes: &[u8]) -> Scan {
     let mut read = Scan { entries: Vec::new(), clean: true, damaged: false };
-    let (mut at, mut good_until) = (0, 0);
+    let mut at = 0;
+    let mut good_until = 0;
     while at < bytes.len() {
         match record_at(&bytes[at..]) {
             Some((entry, len)) => {

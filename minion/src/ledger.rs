@@ -273,7 +273,8 @@ impl Ledger {
                 }
                 Known::Refused { expires, reason } => entries.push(Entry::Refused { jid, expires, reason }),
                 Known::Settled { expires } => {
-                    let (opened, function) = (LogicalTime::ZERO, String::new());
+                    let opened = LogicalTime::ZERO;
+                    let function = String::new();
                     entries.push(Entry::Accepted { jid, opened, expires, function });
                     entries.push(Entry::Settled { jid });
                 }
@@ -294,7 +295,8 @@ mod tests {
     }
 
     fn accepted(hours: u32) -> Entry {
-        let (opened, expires) = (at(hours), at(hours).plus(HOUR));
+        let opened = at(hours);
+        let expires = at(hours).plus(HOUR);
         Entry::Accepted { jid: JobId::mint(opened, 1), opened, expires, function: "cmd.run".into() }
     }
 

@@ -182,7 +182,8 @@ impl MineValues {
                 break;
             }
             pending.in_flight = true;
-            let (value, stamp) = (pending.value.clone(), pending.stamp);
+            let value = pending.value.clone();
+            let stamp = pending.stamp;
             reports.push(MineReport { function: function.clone(), value, stamp });
         }
         (!reports.is_empty()).then_some(reports)

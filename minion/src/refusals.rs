@@ -104,7 +104,8 @@ impl Frames {
 
     /// How often each reason was there, those that never were left out.
     pub fn rows(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let (ended, current) = (self.ended, self.current);
+        let ended = self.ended;
+        let current = self.current;
         let rows = [
             ("frame_malformed", ended.malformed + current.malformed),
             ("frame_of_other_master", ended.wrong_master + current.wrong_master),

@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn the_reserve_goes_to_short_writes_that_lack_room_and_comes_back() {
         let root = tempfile::tempdir().expect("a directory");
-        let (reserve, dir) = (Reserve::of(root.path()), Directory::at(Arc::new(SystemDisk), root.path()));
+        let reserve = Reserve::of(root.path());
+        let dir = Directory::at(Arc::new(SystemDisk), root.path());
         let left = || reserve.files().filter(|file| file.exists()).count();
         for (errno, len, spent) in
             [(Errno::NOSPC, 1, 2), (Errno::DQUOT, 1, 2), (Errno::ROFS, 1, 0), (Errno::NOSPC, usize::MAX, 0)]

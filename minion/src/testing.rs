@@ -89,7 +89,8 @@ pub(crate) fn master_list(generation: u64, version: u64, masters: &[u64]) -> Sig
     let address = |port| Address::new("m", port);
     let record = |id: &u64| {
         let public_key = master(*id).public_key();
-        let (master, name) = (MasterId(*id), format!("m{id}"));
+        let master = MasterId(*id);
+        let name = format!("m{id}");
         let certificate = Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
         MasterRecord {
             id: master,

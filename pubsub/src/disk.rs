@@ -152,7 +152,8 @@ mod tests {
     fn files_are_replaced_appended_listed_and_removed() {
         let home = tempfile::tempdir().expect("temporary directory");
         let dir = home.path().join("a/b");
-        let (disk, file) = (SystemDisk, dir.join("x"));
+        let disk = SystemDisk;
+        let file = dir.join("x");
         assert_eq!(disk.list(&dir).expect("list"), Vec::<String>::new());
         disk.make_dir(&dir).expect("make");
         disk.make_dir(&dir).expect("make again");

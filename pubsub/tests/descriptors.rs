@@ -23,7 +23,8 @@ fn descriptors() -> usize {
 
 /// Waits until nothing is being closed any more, and counts.
 async fn settled() -> usize {
-    let (mut before, mut same) = (descriptors(), 0);
+    let mut before = descriptors();
+    let mut same = 0;
     until("descriptors settle", || {
         let now = descriptors();
         same = if now == before { same + 1 } else { 0 };
@@ -46,7 +47,8 @@ async fn ports(limits: ConnectionLimits) -> (ZmqTransport, Box<dyn Listener>, Ar
 async fn serve_one(transport: &ZmqTransport, listener: &mut dyn Listener) {
     let address = listener.address();
     let (ours, theirs) = tokio::join!(transport.dial(&address), listener.accept());
-    let (mut ours, mut theirs) = (ours.expect("dial"), theirs.expect("accept"));
+    let mut ours = ours.expect("dial");
+    let mut theirs = theirs.expect("accept");
     ours.sender.send("hello".into()).await.expect("send");
     assert_eq!(theirs.receiver.recv().await.expect("recv"), "hello");
 }
@@ -88,7 +90,8 @@ async fn a_connection_costs_a_master_one_descriptor() {
         held.push((connect(&fanout.address(), &[hello("SUB"), subscription].concat()).await, None));
     }
     until("all are welcome", || fanout.subscribers() == EACH).await;
-    let (connections, more) = (2 * EACH, settled().await - before);
+    let connections = 2 * EACH;
+    let more = settled().await - before;
     // The other ends are in this process, too.
     assert_eq!(more, 2 * connections, "{connections} connections");
 }
@@ -98,7 +101,8 @@ async fn a_connection_costs_a_master_one_descriptor() {
 async fn a_connection_costs_a_minion_one_descriptor() {
     const EACH: usize = 40;
     let (transport, mut listener, fanout) = ports(ConnectionLimits::default()).await;
-    let (mut links, mut subscriptions) = (Vec::new(), Vec::new());
+    let mut links = Vec::new();
+    let mut subscriptions = Vec::new();
     let mut before = 0;
     // The first one opens the sockets that all of them share.
     for number in 0..=EACH {
@@ -112,7 +116,8 @@ async fn a_connection_costs_a_minion_one_descriptor() {
             before = settled().await;
         }
     }
-    let (connections, more) = (2 * EACH, settled().await - before);
+    let connections = 2 * EACH;
+    let more = settled().await - before;
     // The master's ends are in this process, too.
     assert_eq!(more, 2 * connections, "{connections} connections");
 }

@@ -76,7 +76,8 @@ fn apply_single(bencher: Bencher<'_, '_>, engine: &str) {
     world.run(world::bootstrap()).expect("a fresh state");
     let names: Vec<String> = (0..GROUP).map(|number| format!("minion-{number}")).collect();
     world.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
-    let (state, mut counter) = (world.state.clone(), 0);
+    let state = world.state.clone();
+    let mut counter = 0;
     let bencher = bencher.counter(ItemsCount::new(GROUP)).with_inputs(|| {
         counter += 1;
         let items = (1..=GROUP).map(|minion| {

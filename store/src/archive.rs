@@ -85,7 +85,8 @@ impl Export {
         let Some(kv) = &self.kv else { return Ok(None) };
         let mut rows: BTreeMap<Table, u64> = BTreeMap::new();
         for table in Table::OF_STATE {
-            let (mut wrong, mut ended) = (None, false);
+            let mut wrong = None;
+            let mut ended = false;
             let visited = kv.visit(table, &Span::all(), Direction::Forward, &mut |key, value| {
                 if let Err(error) = table::check(table, key, value) {
                     wrong = Some(error);

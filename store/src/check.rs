@@ -220,7 +220,8 @@ fn check_snapshots(engine: &dyn Engine, data_dir: &Path, report: &mut CheckRepor
     let names = engine.list(&dir)?;
     for (id, read) in names.iter().filter_map(|name| Some((snapshot::id_of(name)?, name))) {
         let verified = snapshot::verify(engine, &dir, id, read).map(|manifest| {
-            let (files, bytes) = (manifest.files.len(), manifest.bytes());
+            let files = manifest.files.len();
+            let bytes = manifest.bytes();
             let detail = format!("{files} files with {bytes} bytes, applied up to entry {}", manifest.applied);
             (manifest.applied, Verdict::Sound, detail)
         });

@@ -73,7 +73,8 @@ fn split_row(input: &[u8]) -> Option<(Table, &[u8], &[u8])> {
 
 #[test]
 fn fuzz_state_row() {
-    let (disk, dir) = (MemoryEngine::new(), Path::new("state"));
+    let disk = MemoryEngine::new();
+    let dir = Path::new("state");
     disk.append_file(&dir.join("tables"), &fixture("state-1.bin")).expect("in memory");
     let kv = disk.open_read_only(dir, Kind::State).expect("a fixture");
     for found in Table::OF_STATE {

@@ -41,7 +41,8 @@ fn append(log: &Log<Entry>, new: Vec<Entry>) -> Result<(), String> {
 fn a_group_that_fails_is_not_acknowledged() {
     for point in ["log.append.before", "log.sync.before"] {
         let _alone = armed(&format!("{point}=error@2"));
-        let (disk, dir) = (MemoryEngine::new(), Path::new("m/log"));
+        let disk = MemoryEngine::new();
+        let dir = Path::new("m/log");
         let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
         append(&log, entries(1..=3)).unwrap();
         let refused = append(&log, vec![entry(4)]).unwrap_err();

@@ -27,7 +27,8 @@ pub fn serve(
 ) -> Result<(), PkiError> {
     let tls = Arc::new(tls::page_server(&api.credentials, page)?);
     let router = router(Arc::clone(api), crate::dashboard::router);
-    let (tasks, stop) = (node.tasks(), node.stopping());
+    let tasks = node.tasks();
+    let stop = node.stopping();
     let context = || ConnectionContext::new(router.clone(), Arc::clone(api.rejections()), stop.clone());
     if let Some(proxy) = &api.proxy {
         tasks.spawn(report_violations(Arc::clone(&proxy.violations), Arc::clone(api), stop.clone()));

@@ -21,7 +21,8 @@ pub async fn raise_all(consensus: Consensus) {
         if !status.quorum.fresh || status.quorum.leader != Some(consensus.id()) || consensus.tables().cluster().is_none() {
             continue;
         }
-        let (stands, common) = (consensus.tables().level(), common(&status.members));
+        let stands = consensus.tables().level();
+        let common = common(&status.members);
         let Some(level) = common.filter(|level| *level > stands) else { continue };
         match consensus.propose(ProposeRequest::control(Command::Level { level })).await {
             Ok(_) => tracing::info!(from = stands, to = level, "every voter knows it: the feature level has risen"),

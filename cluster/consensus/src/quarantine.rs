@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn what_a_master_told_stands_until_it_is_heard_again() {
-        let (quarantines, second) = (Quarantines::default(), Duration::from_secs(1));
+        let quarantines = Quarantines::default();
+        let second = Duration::from_secs(1);
         let mut news = quarantines.subscribe();
         quarantines.handle_told(MasterId(2), "the vote\nis corrupt".into(), 10 * second);
         assert_eq!(quarantines.cause(MasterId(2)).as_deref(), Some("the vote is corrupt"));

@@ -193,7 +193,8 @@ pub struct Watched {
 impl Space {
     /// A disk that never ends: for simulations, whose disks have no size.
     pub fn endless(master: MasterId) -> Self {
-        let (free_bytes, reserve_bytes) = (u64::MAX, 0);
+        let free_bytes = u64::MAX;
+        let reserve_bytes = 0;
         let room = DiskSpace { master, name: String::new(), dir: String::new(), free_bytes, reserve_bytes };
         Self { room: watch::Sender::new(room).subscribe(), refusals: Arc::default() }
     }
@@ -276,9 +277,11 @@ fn tell_change(before: Option<Level>, room: &DiskSpace) {
 /// The room on the disk now.
 pub fn look(watched: &Watched) -> std::io::Result<DiskSpace> {
     let volume = rustix::fs::statvfs(&watched.dir)?;
-    let (free_bytes, all) = (volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize);
+    let free_bytes = volume.f_bavail * volume.f_frsize;
+    let all = volume.f_blocks * volume.f_frsize;
     let share = (all / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
-    let (name, dir) = (watched.name.clone(), watched.dir.display().to_string());
+    let name = watched.name.clone();
+    let dir = watched.dir.display().to_string();
     let reserve_bytes = watched.reserve_bytes.unwrap_or(share);
     let free_bytes = watched.quota.as_ref().map_or(free_bytes, |quota| quota.free(free_bytes, reserve_bytes));
     Ok(DiskSpace { master: watched.master, name, dir, free_bytes, reserve_bytes })
@@ -363,7 +366,8 @@ mod tests {
     use super::*;
 
     fn room(master: u64, free_bytes: u64) -> DiskSpace {
-        let (name, dir) = (format!("m{master}"), "/data".to_owned());
+        let name = format!("m{master}");
+        let dir = "/data".to_owned();
         DiskSpace { master: MasterId(master), name, dir, free_bytes, reserve_bytes: 800 }
     }
 

@@ -49,7 +49,8 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
     local.require_sound().map_err(|cause| ApiError::new(ApiErrorCode::Busy, cause))?;
     // The voters and the time that count are those of now.
     consensus.confirm(CONFIRM_WITHIN).await?;
-    let (deadline, mut stalled) = (consensus.clock().monotonic() + REPLICATE_WITHIN, 0);
+    let deadline = consensus.clock().monotonic() + REPLICATE_WITHIN;
+    let mut stalled = 0;
     loop {
         hold(local, commit).await.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
         let round = offer(local, commit).await;
@@ -82,7 +83,8 @@ async fn hold(local: &Local, commit: ObjectId) -> Result<(), RepositoryError> {
 /// Offers `commit` to every master, this one and learners too, and ends as soon as a majority of the voters holds it.
 async fn offer(local: &Local, commit: ObjectId) -> Round {
     let consensus = &local.consensus;
-    let (group, until) = (consensus.group().leader_state(), consensus.now().plus(OFFER_LASTS));
+    let group = consensus.group().leader_state();
+    let until = consensus.now().plus(OFFER_LASTS);
     let needed = holders_needed(group.voters.len(), group.joint);
     let needed = if planted::is(Planted::AnnounceBeforeMajority) { 1 } else { needed };
     let ask = |master: MasterId| async move {

@@ -51,7 +51,8 @@ impl<'a> Export<'a> {
     /// Those of `usable` that go into the archive: all but the ones that no master has, and none of a corrupt repository.
     /// Neither must cost the backup of the rest.
     pub fn select(&self, tree: TreeKind, usable: &BTreeSet<ObjectId>) -> Result<Vec<ObjectId>, RepositoryError> {
-        let (local, mut looks) = (self.files.local(tree), 0);
+        let local = self.files.local(tree);
+        let mut looks = 0;
         if local.require_sound().is_err() {
             return Ok(Vec::new());
         }

@@ -88,7 +88,8 @@ impl Fetcher {
                 Some(download) => download,
                 None => self.begin(missing, held).await?,
             };
-            let (from, want) = (download.from, download.want.clone());
+            let from = download.from;
+            let want = download.want.clone();
             local.state.send_modify(|state| state.fetching = true);
             if let Err(cause) = self.finish(download).await {
                 self.failed.insert(from);
@@ -155,7 +156,8 @@ impl Fetcher {
             // Every holder has failed once: the next attempt goes to another one than this.
             self.failed.clear();
         }
-        let (transfer, have) = (u64::from_be_bytes(draw(&**local.consensus.entropy())), held.into_iter().collect());
+        let transfer = u64::from_be_bytes(draw(&**local.consensus.entropy()));
+        let have = held.into_iter().collect();
         Ok(Download { from, transfer, want, have, file: spool(&local.data_dir), received_bytes: 0 })
     }
 

@@ -223,7 +223,8 @@ impl Local {
     }
 
     pub(crate) fn figures(&self) -> Figures {
-        let (usable, lost) = (self.usable(), self.state.borrow().lost.clone());
+        let usable = self.usable();
+        let lost = self.state.borrow().lost.clone();
         let given_up = if lost.is_empty() { lost } else { &lost - &self.needed() };
         let state = self.state.borrow();
         let expected = &usable - &given_up;

@@ -112,7 +112,8 @@ async fn serve(
 /// The size of the whole pack, and one part of it.
 fn read_part(file: &Mutex<SpooledTempFile>, offset: u64) -> io::Result<(u64, Vec<u8>)> {
     let file = &mut *file.lock();
-    let (size, mut data) = (file.seek(SeekFrom::End(0))?, Vec::new());
+    let size = file.seek(SeekFrom::End(0))?;
+    let mut data = Vec::new();
     file.seek(SeekFrom::Start(offset.min(size)))?;
     file.take(PART_BYTES).read_to_end(&mut data)?;
     Ok((size, data))

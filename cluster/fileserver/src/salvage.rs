@@ -19,7 +19,8 @@ pub type RevisionSet = BTreeSet<(TreeKind, ObjectId)>;
 
 /// What a data directory holds, verified. A corrupt repository counts as empty.
 pub fn whole(data_dir: &Path) -> Result<RevisionSet, RepositoryError> {
-    let (repositories, mut whole) = (Repositories::on_disk(data_dir), RevisionSet::new());
+    let repositories = Repositories::on_disk(data_dir);
+    let mut whole = RevisionSet::new();
     for tree in TreeKind::ALL {
         if is_sound(&**repositories.of(tree))? {
             whole.extend(std::iter::repeat(tree).zip(repositories.of(tree).held()?));
@@ -55,7 +56,8 @@ impl Wanted {
         let mut lost = self.usable.clone();
         for tree in TreeKind::ALL {
             let path = Repositories::path(data_dir, tree);
-            let (own, aside) = (GitRepository::open(&path), path.with_extension("corrupt"));
+            let own = GitRepository::open(&path);
+            let aside = path.with_extension("corrupt");
             if !is_sound(&own)? {
                 GitRepository::open(&aside).reset()?;
                 std::fs::rename(&path, &aside)?;

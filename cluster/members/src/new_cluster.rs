@@ -63,7 +63,8 @@ impl NewCluster {
             secrets,
             now,
         } = self;
-        let (public_key, endpoints) = (identity.public_key(), config.endpoints());
+        let public_key = identity.public_key();
+        let endpoints = config.endpoints();
         let certificate = authority.certify(master, &name, public_key, generation);
         let record = MasterRecord {
             id: master,

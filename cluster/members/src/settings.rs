@@ -299,7 +299,8 @@ mod tests {
 
     #[test]
     fn auto_accept_errs_on_the_side_of_off() {
-        let (on, off) = (json!({"auto_accept": true}), json!({"auto_accept": false}));
+        let on = json!({"auto_accept": true});
+        let off = json!({"auto_accept": false});
         check(off.clone(), off.clone(), off.clone());
         check(on.clone(), json!({}), off.clone());
         check(on.clone(), on.clone(), json!({}));

@@ -92,8 +92,10 @@ impl BackupSchedule {
     /// Makes backups as `plan` says until the node stops.
     pub fn start(plan: BackupPlan, node: &Node) -> Self {
         let schedule = Self { plan, clock: Arc::clone(&node.io.clock), came_to: Arc::default() };
-        let (working, stop) = (schedule.clone(), node.stopping().clone());
-        let (files, credentials) = (node.files.clone(), Arc::clone(&node.credentials));
+        let working = schedule.clone();
+        let stop = node.stopping().clone();
+        let files = node.files.clone();
+        let credentials = Arc::clone(&node.credentials);
         node.tasks().spawn(async move {
             tokio::select! {
                 () = working.make_all(files, credentials) => {}
@@ -138,7 +140,9 @@ impl BackupSchedule {
 
     async fn make(&self, files: &Files, credentials: &Arc<Credentials>) -> Result<Written, BackupError> {
         files.consensus().confirm(CONFIRM_TIMEOUT).await.map_err(BackupError::Stale)?;
-        let (files, credentials, plan) = (files.clone(), Arc::clone(credentials), self.plan.clone());
+        let files = files.clone();
+        let credentials = Arc::clone(credentials);
+        let plan = self.plan.clone();
         let disk_work = files.consensus().group().machine().disk_work().clone();
         disk_work.run(move || make_one(&plan, &files, &credentials)).await.map_err(BackupError::Ended)?
     }
@@ -270,7 +274,8 @@ mod tests {
     #[test]
     fn only_whole_backups_of_this_cluster_count_and_age_by_their_revision() {
         let home = tempfile::tempdir().expect("a directory");
-        let (ours, other) = (ClusterId::from_bytes([1; 16]), ClusterId::from_bytes([2; 16]));
+        let ours = ClusterId::from_bytes([1; 16]);
+        let other = ClusterId::from_bytes([2; 16]);
         assert!(newest(home.path(), ours).expect("read").is_none());
         let name = |cluster, revision| name(cluster, revision, 0);
         for name in [

@@ -154,7 +154,9 @@ impl Node {
         credentials: Arc<Credentials>,
         bootstrap: Option<Proposal>,
     ) -> Result<Self, StartError> {
-        let (tasks, stop, core_stop) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
+        let core_stop = CancellationToken::new();
         let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
         let (group, service, mesh, health) = within(edges.group_on.as_ref(), starting).await?;
         let Edges { io, repositories, sessions_on, connections_max, .. } = edges;
@@ -188,7 +190,8 @@ impl Node {
         }
         carried_on(&consensus, &credentials).await?;
         if let Some(drill) = config.drill.clone() {
-            let (consensus, presence) = (consensus.clone(), presence.clone());
+            let consensus = consensus.clone();
+            let presence = presence.clone();
             tasks.spawn(undo::follow(drill, Cleanup { consensus, presence, files: files.clone() }, stop.clone()));
         }
 
@@ -402,7 +405,8 @@ fn space(
     stop: &CancellationToken,
 ) -> Result<Space, StartError> {
     let Some(DiskWatch { reserve_bytes }) = config.disk_watch else { return Ok(Space::endless(credentials.master)) };
-    let (name, dir) = (credentials.name.clone(), config.data_dir.clone());
+    let name = credentials.name.clone();
+    let dir = config.data_dir.clone();
     let quota = config.drill.as_ref().map(Drill::quota);
     let watched = Watched { master: credentials.master, name, dir: dir.clone(), reserve_bytes, quota };
     let watching = Space::watch(watched, stop.clone());
@@ -467,7 +471,8 @@ struct MasterListFile {
 
 impl MasterListFile {
     async fn keep(&self, consensus: &Consensus, master_list: Signed<MasterList>) {
-        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        let disk = Arc::clone(&self.disk);
+        let dir = self.dir.clone();
         let keep = move || Credentials::keep_master_list(&*disk, &dir, &master_list);
         let kept = consensus.group().machine().disk_work().run(keep).await.and_then(|kept| kept);
         if let Err(error) = kept {

@@ -152,8 +152,9 @@ impl Pillars {
             return work(Rendering::prepare(&self.master, order, Turn::new(None))?);
         }
         // What only waits does not keep a master from closing its tables.
-        let (master, threads, turns) =
-            (Arc::downgrade(&self.master), Arc::clone(&self.threads), Arc::clone(&self.turns));
+        let master = Arc::downgrade(&self.master);
+        let threads = Arc::clone(&self.threads);
+        let turns = Arc::clone(&self.turns);
         let (finish, finished) = oneshot::channel();
         let start = self.master.programs.0.spawn(async move {
             let places = (own, threads.acquire_owned().await);

@@ -267,7 +267,8 @@ impl saltern_sls::Host for Host {
     }
 
     fn log(&self, level: &str, message: &str) {
-        let (minion, says) = (self.inputs.minion.as_str(), self.secrets.mask(message));
+        let minion = self.inputs.minion.as_str();
+        let says = self.secrets.mask(message);
         match level {
             "debug" => tracing::debug!(minion, says, "a template of the pillar"),
             "info" => tracing::info!(minion, says, "a template of the pillar"),

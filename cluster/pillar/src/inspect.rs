@@ -57,7 +57,8 @@ impl Pillars {
         let mut seen = self.master.tables().accepted();
         seen.retain(|(_, minion)| sight.has(minion));
         let decide = |(ordinal, minion)| async move { (self.is_meant(&minion, target, revisions).await, ordinal) };
-        let (mut answers, mut meant) = (stream::iter(seen).map(decide).buffered(self.at_once()), RoaringBitmap::new());
+        let mut answers = stream::iter(seen).map(decide).buffered(self.at_once());
+        let mut meant = RoaringBitmap::new();
         while let Some((is_meant, ordinal)) = answers.next().await {
             meant.extend(is_meant?.then_some(ordinal.0));
         }
@@ -135,7 +136,8 @@ impl Pillars {
         if others.is_empty() {
             return Vec::new();
         }
-        let (master, revisions) = (self.master.clone(), revisions.clone());
+        let master = self.master.clone();
+        let revisions = revisions.clone();
         let look = move || {
             let snapshot = master.snapshot(&revisions).ok()?;
             others.retain(|environment| matches!(snapshot.id(environment, TOP), Ok(Some(_))));
@@ -218,7 +220,8 @@ impl Pillars {
 
     /// The masters that answer, and have other settings than this one.
     async fn differing(&self) -> Vec<String> {
-        let (consensus, own) = (self.master.files.consensus(), &self.master.config.digest());
+        let consensus = self.master.files.consensus();
+        let own = &self.master.config.digest();
         // It comes from the truth, which has checked it.
         let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
         let mut others = master_list.map(|master_list| master_list.masters).unwrap_or_default();

@@ -99,7 +99,8 @@ impl Rendering {
             given,
             unmerged,
         };
-        let (snapshot, secrets) = (master.snapshot(&revisions)?, Secrets::default());
+        let snapshot = master.snapshot(&revisions)?;
+        let secrets = Secrets::default();
         let host = Host {
             master: Arc::clone(master),
             snapshot,
@@ -116,7 +117,8 @@ impl Rendering {
     /// What the cache has that still holds. `asked` names the request of a minion.
     pub(crate) fn look_up(&self, asked: Option<u64>) -> Result<Option<Arc<Rendered>>, Unrendered> {
         let Host { master, snapshot, inputs, .. } = &*self.host;
-        let (digest, now) = (self.digest_of_inputs(), master.io.clock.monotonic());
+        let digest = self.digest_of_inputs();
+        let now = master.io.clock.monotonic();
         let is_recent = |entry: &Entry| match asked {
             Some(_) => entry.asked == asked || (entry.result.is_ok() && !entry.reads.volatile),
             None => entry.result.is_ok() && (!entry.reads.volatile || now < entry.made + RECENT),
@@ -270,7 +272,8 @@ impl Merging<'_> {
     fn add_tree(&mut self) -> Result<(), Unrendered> {
         let host = &self.rendering.host;
         let so_far = unpack(&self.data);
-        let (environment, key) = (host.inputs.environment.clone(), self.key.map(str::to_owned));
+        let environment = host.inputs.environment.clone();
+        let key = self.key.map(str::to_owned);
         let tree = self.rendering.perform(Task::Render { subject: host.subject(&so_far), environment, key })?;
         if tree.weight > LIGHT_BYTES_MAX {
             host.turn.hold();

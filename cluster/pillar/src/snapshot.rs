@@ -35,7 +35,8 @@ impl Snapshot {
             let view = View::open_with(repository, *revision, files.tree_cache(TreeKind::Pillar));
             views.insert(environment.to_string(), view.inspect_err(|error| files.report(TreeKind::Pillar, error))?);
         }
-        let (revisions, files) = (revisions.clone(), files.clone());
+        let revisions = revisions.clone();
+        let files = files.clone();
         Ok(Self { revisions, files, views, contents: RwLock::default(), bytes_read: 0.into(), damaged: false.into() })
     }
 

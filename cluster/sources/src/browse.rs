@@ -58,7 +58,8 @@ impl Browser<'_> {
     /// One page of what stands at and below `path` in the revision whose id begins with `at`, or in the current one. It begins
     /// behind the path `after`.
     pub async fn list(&self, at: Option<&str>, path: &str, after: String) -> Result<Vec<FileView>, ApiError> {
-        let (path, commit) = (split_path(path).map_err(invalid)?.join("/"), self.find(at)?.0);
+        let path = split_path(path).map_err(invalid)?.join("/");
+        let commit = self.find(at)?.0;
         let must_exist = !path.is_empty() && after.is_empty();
 
         let top = path.clone();
@@ -72,7 +73,8 @@ impl Browser<'_> {
         at: Option<&str>,
         path: &str,
     ) -> Result<(u64, DuplexStream, impl Future<Output = ()> + use<>), ApiError> {
-        let (commit, wanted) = (self.find(at)?.0, path.to_owned());
+        let commit = self.find(at)?.0;
+        let wanted = path.to_owned();
         let look = move |repository: &Arc<dyn Repository>| {
             let entry = View::open(Arc::clone(repository), commit)?.entry(&wanted)?;
             let Some(file) = entry.filter(|entry| entry.kind.is_file()) else { return Ok(None) };
@@ -81,7 +83,9 @@ impl Browser<'_> {
         let (id, size) = self.read(&[commit], look).await?.ok_or_else(|| self.no_file(path))?;
         let turn = self.sources.turn_to_read(&self.reader, self.tree).await?;
         let (content, writer) = tokio::io::duplex(256 * 1024);
-        let (sources, tree, mut writer) = (Arc::clone(self.sources), self.tree, SyncIoBridge::new(writer));
+        let sources = Arc::clone(self.sources);
+        let tree = self.tree;
+        let mut writer = SyncIoBridge::new(writer);
         let copy = async move {
             let copied = sources.with(tree, move |repository| match repository.copy(id, &mut writer) {
                 // A reader that went away is no reason to verify the repository.

@@ -48,14 +48,16 @@ impl Followers {
         // A directory of keys or backups may be created after the master has started.
         let resolve = |path: &PathBuf| path.canonicalize().ok().or_else(|| path.is_absolute().then(|| path.clone()));
         let private: Vec<PathBuf> = private.iter().filter_map(resolve).collect();
-        let (config, master) = (&sources.config, credentials.name.clone());
+        let config = &sources.config;
+        let master = credentials.name.clone();
         let dir = |tree, path: &PathBuf| Directory {
             path: path.clone(),
             ignored: config.file_ignore_glob.clone(),
             links: config.links(tree),
             private: private.clone(),
         };
-        let (mut watched, mut remotes) = (Vec::new(), Vec::new());
+        let mut watched = Vec::new();
+        let mut remotes = Vec::new();
         for tree in TreeKind::ALL {
             for (environment, paths) in config.roots(tree) {
                 let dirs = paths.iter().map(|path| dir(tree, path)).collect();
@@ -171,7 +173,8 @@ impl Followers {
     }
 
     fn orphans(&self, tree: TreeKind) -> Vec<ApiError> {
-        let (config, mut orphans) = (&self.sources.config, Vec::new());
+        let config = &self.sources.config;
+        let mut orphans = Vec::new();
         for record in self.sources.consensus().tables().environments().iter().filter(|record| record.tree == tree) {
             let has_no_key = |source: &&Source| match source.kind {
                 SourceKind::Roots => {

@@ -93,7 +93,8 @@ impl Sources {
             return Ok(Pushed { tree, environment, commit: None, changed: true, warnings: Vec::new() });
         };
         let _writing = self.files.writing(tree).await;
-        let (seen, subject) = (self.of_kind(tree, &environment, kind), format!("removed the source {}", kind.as_str()));
+        let seen = self.of_kind(tree, &environment, kind);
+        let subject = format!("removed the source {}", kind.as_str());
         let (sources, notes) = Default::default();
         self.publish(Change { tree, environment, kind, seen, sources, subject, forced: true, actor, notes }).await
     }
@@ -118,7 +119,9 @@ impl Sources {
         current: Option<FileRevision>,
         sources: Vec<Source>,
     ) -> Result<Pushed, ApiError> {
-        let (tree, environment, actor) = (change.tree, change.environment.clone(), change.actor.clone());
+        let tree = change.tree;
+        let environment = change.environment.clone();
+        let actor = change.actor.clone();
         let previous = current.as_ref().map(|current| current.version);
         if sources.is_empty() {
             if let Some(previous) = previous {
@@ -154,7 +157,8 @@ impl Sources {
         if let (TreeKind::Pillar, Some(actor)) = (tree, &actor) {
             pushed.warnings.extend(self.pillars.check(&environment, commit, actor.role == Role::Admin).await);
         }
-        let (subject, forced) = (change.subject.clone(), change.forced);
+        let subject = change.subject.clone();
+        let forced = change.forced;
         self.files
             .advance(actor, Advance { tree, environment, previous, commit, sources, subject, forced }, None)
             .await?;
@@ -164,7 +168,8 @@ impl Sources {
 
     /// Whether a majority of the voters still holds `commit`: disks get lost.
     async fn is_on_majority(&self, tree: TreeKind, commit: ObjectId) -> bool {
-        let (survey, voters) = (self.files.survey().await, self.consensus().group().leader_state().voters);
+        let survey = self.files.survey().await;
+        let voters = self.consensus().group().leader_state().voters;
         voters.iter().filter(|voter| survey.holds(**voter, tree, commit) == Some(true)).count() > voters.len() / 2
     }
 
@@ -190,7 +195,8 @@ impl Sources {
         force: bool,
     ) -> Result<(), ApiError> {
         let Err(denied) = pusher.grant.may_push(&pusher.actor.name, tree, environment, force) else { return Ok(()) };
-        let (action, target) = (if force { "files.force-push" } else { "files.push" }, format!("{tree}/{environment}"));
+        let action = if force { "files.force-push" } else { "files.push" };
+        let target = format!("{tree}/{environment}");
         self.consensus().note_denied(pusher.actor.clone(), action.into(), target, denied.to_string()).await;
         Err(ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }

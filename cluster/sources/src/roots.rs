@@ -109,7 +109,8 @@ impl Watched {
     }
 
     async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, ApiError> {
-        let (clock, dirs) = (sources.consensus().clock(), self.dirs.clone());
+        let clock = sources.consensus().clock();
+        let dirs = self.dirs.clone();
         let began = clock.monotonic();
         let scans = blocking(move || dirs.iter().map(Directory::scan).collect()).await;
         // One slow scan, as from a cold cache, does not lengthen the pause much.
@@ -130,7 +131,8 @@ impl Watched {
     }
 
     async fn publish(&mut self, sources: &Sources, scans: &[Scan], seen: Vec<Source>) -> Result<Vec<Source>, ApiError> {
-        let (tree, kind) = (self.tree, SourceKind::Roots);
+        let tree = self.tree;
+        let kind = SourceKind::Roots;
         self.require_mounted(scans, &seen)?;
         if scans.iter().all(Scan::is_empty) {
             return if seen.is_empty() { Ok(seen) } else { Err(emptied("every directory")) };
@@ -158,7 +160,8 @@ impl Watched {
     }
 
     async fn store(&mut self, sources: &Sources, index: usize, scan: Scan) -> Result<Source, ApiError> {
-        let (tree, kind) = (self.tree, SourceKind::Roots);
+        let tree = self.tree;
+        let kind = SourceKind::Roots;
         let mut dir = self.dirs[index].clone();
         if tree == TreeKind::Files {
             // Every minion reads this tree. Resolved each time, because a root may be a link that is switched.
@@ -166,13 +169,15 @@ impl Watched {
                 .private
                 .extend(sources.config.pillar_roots.values().flatten().filter_map(|path| path.canonicalize().ok()));
         }
-        let (reader, before) = (dir.clone(), self.hashed[index].clone());
+        let reader = dir.clone();
+        let before = self.hashed[index].clone();
         let hashed = Arc::new(blocking(move || reader.hash(&scan, before.as_deref())).await?);
         self.hashed[index] = Some(Arc::clone(&hashed));
         let ids = hashed.ids();
         let missing = sources.with(tree, move |repository| repository.missing(&ids)).await?;
         Room::of(sources, tree, None).await?.require(hashed.bytes_of(&missing))?;
-        let (name, rank) = (dir.path.display().to_string(), sources.config.rank(tree, kind, index));
+        let name = dir.path.display().to_string();
+        let rank = sources.config.rank(tree, kind, index);
         let layer = sources.with(tree, move |repository| dir.store(&hashed, &missing, &**repository)).await?;
         Ok(Source { kind, name, rank, layer, commit: None, master: Some(self.master.clone()) })
     }

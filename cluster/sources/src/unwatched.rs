@@ -37,7 +37,8 @@ impl UnwatchedRoots {
 
     /// Says how to get edits published again.
     pub fn remedy(&self) -> String {
-        let (master, key) = (&self.master, configuration_key(self.tree));
+        let master = &self.master;
+        let key = configuration_key(self.tree);
         if self.is_member {
             format!(
                 "start {master} again. If it is lost, run `saltern cluster remove {master}` and set `{key}` on another master"

@@ -65,7 +65,8 @@ pub async fn receive(
             None => layer::from_root(&**repository, root),
         }
     });
-    let (layer, kind) = (stored.await?, SourceKind::Directory);
+    let layer = stored.await?;
+    let kind = SourceKind::Directory;
     let rank = sources.config.rank(tree, kind, 0);
     let source = |layer| Source { kind, name: "saltern files push".into(), rank, layer, commit: None, master: None };
     let change = Change {

@@ -61,7 +61,8 @@ fn remedies(minions: u64, minions_max: Option<u64>, room: &Room) -> Vec<String> 
         remedies.push(format!("net.core.somaxconn={} (it is {})", needs.backlog, room.backlog));
     }
     if needs.socket_bytes > room.socket_bytes {
-        let (needed, given) = (needs.socket_bytes, room.socket_bytes);
+        let needed = needs.socket_bytes;
+        let given = room.socket_bytes;
         remedies.push(format!("the third number of net.ipv4.tcp_mem to {needed} bytes in pages (it is {given} bytes)"));
     }
     remedies

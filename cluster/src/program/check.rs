@@ -81,10 +81,12 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
         }
         Format::Table => {
             let width = |column: fn(&CheckItem) -> usize| report.items.iter().map(column).max().unwrap_or(0);
-            let (states, whats) = (width(|item| item.verdict.word().len()), width(|item| item.name.len()));
+            let states = width(|item| item.verdict.word().len());
+            let whats = width(|item| item.name.len());
             let mut text = String::new();
             for item in &report.items {
-                let (state, what) = (item.verdict.word(), &item.name);
+                let state = item.verdict.word();
+                let what = &item.name;
                 // Writing to a String does not fail.
                 let _ = writeln!(text, "{state:states$}  {what:whats$}  {}", item.detail);
             }

@@ -331,7 +331,9 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
         MasterCommand::Rejoin { force } => {
             let _claim = Claim::take(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
-            let (disk, entropy, clock) = (SystemDisk, SystemEntropy, SystemClock::new());
+            let disk = SystemDisk;
+            let entropy = SystemEntropy;
+            let clock = SystemClock::new();
             println!("{}", bootstrap::rejoin(&config, force, &disk, &entropy, &clock).await?);
             Ok(0)
         }

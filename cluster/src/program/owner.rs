@@ -78,7 +78,8 @@ impl Owner {
 impl Inputs {
     /// Takes them from the socket that [`Owner::command`] made.
     pub fn receive(socket: impl AsFd) -> io::Result<Self> {
-        let (mut cluster, mut key) = ([0; 16], Zeroizing::new([0; 32]));
+        let mut cluster = [0; 16];
+        let mut key = Zeroizing::new([0; 32]);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let mut parts = [IoSliceMut::new(&mut cluster), IoSliceMut::new(key.as_mut_slice())];

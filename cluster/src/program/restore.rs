@@ -50,7 +50,8 @@ impl RestoreArguments {
 /// Restores and says what was restored.
 pub async fn run(config: Config, arguments: RestoreArguments, inputs: Inputs) -> Result<u8, MasterCliError> {
     let RestoreArguments { archive, replaces, generation, .. } = arguments;
-    let (file, root_key) = (inputs.archive.ok_or(MasterCliError::NoInput("archive"))?, inputs.root_key.map(|root| root.key));
+    let file = inputs.archive.ok_or(MasterCliError::NoInput("archive"))?;
+    let root_key = inputs.root_key.map(|root| root.key);
     let request = RestoreRequest { archive, file, root_key, succeeds: replaces, generation };
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);

@@ -181,7 +181,8 @@ fn combine(text: &str) -> Result<Share, String> {
         let read = || {
             let mut words = line.split_whitespace();
             (words.next()? == PART).then_some(())?;
-            let (_number, master) = (words.next()?.parse::<u64>().ok()?, words.next()?.parse::<u64>().ok()?);
+            let _number = words.next()?.parse::<u64>().ok()?;
+            let master = words.next()?.parse::<u64>().ok()?;
             let mut bytes = Zeroizing::new([0; 32]);
             hex::decode_to_slice(words.next()?, bytes.as_mut_slice()).ok()?;
             Some((MasterId(master), Share::from_bytes(&bytes).ok()?))

@@ -235,7 +235,8 @@ fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError
         limits.connections_per_address_max = cast::saturating::<usize>(wanted);
     }
     limits.congestion = config.tcp_congestion.clone();
-    let (connections, descriptors) = (limits.connections_max, room.descriptors);
+    let connections = limits.connections_max;
+    let descriptors = room.descriptors;
     tracing::info!(connections, descriptors, "connections of minions that each of the two ports has room for");
     Ok(limits)
 }

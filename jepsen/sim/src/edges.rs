@@ -199,7 +199,8 @@ impl SimDisk {
     /// Remembers what stood at `path`, if this is a change that is not synced.
     fn change(&self, path: &Path, bug: Planted) {
         if planted::is(bug) {
-            let (at, before) = (turmoil::sim_elapsed().unwrap_or_default(), self.files.lock().get(path).cloned());
+            let at = turmoil::sim_elapsed().unwrap_or_default();
+            let before = self.files.lock().get(path).cloned();
             self.unsynced.lock().push(Unsynced { at, path: path.into(), before });
         }
     }
@@ -285,7 +286,8 @@ mod tests {
 
     #[test]
     fn a_disk_that_refuses_changes_nothing_but_the_end_of_a_file_and_one_that_rots_says_nothing() {
-        let (disk, path) = (SimDisk::default(), Path::new("/m/a"));
+        let disk = SimDisk::default();
+        let path = Path::new("/m/a");
         disk.append(path, b"1234").expect("written");
         disk.refuse(Some(ErrorKind::StorageFull));
         assert_eq!(disk.append(path, b"5678").expect_err("full").kind(), ErrorKind::StorageFull);

@@ -78,7 +78,8 @@ impl Caught {
 
 impl fmt::Display for Caught {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (bug, nemesis) = (name(self.hunt.bug), self.hunt.nemesis);
+        let bug = name(self.hunt.bug);
+        let nemesis = self.hunt.nemesis;
         let after = format!("{} runs, {} simulated seconds", self.runs, self.simulated.as_secs());
         let Some(by) = &self.by else {
             return write!(f, "| planted: {bug} | not caught by simulation `{nemesis}` | after {after} |");

@@ -18,7 +18,8 @@ pub fn read(repository: Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<u64
         let text = String::from_utf8_lossy(&view.read(path)?.unwrap_or_default()).into_owned();
         Ok::<Vec<u64>, RepositoryError>(text.lines().filter_map(|line| line.parse().ok()).collect())
     });
-    let (first, second) = (first?, second?);
+    let first = first?;
+    let second = second?;
     if first != second || first.is_empty() {
         return Err(RepositoryError::Refused(format!("{commit} is half a tree: {first:?} and {second:?}")));
     }
@@ -27,7 +28,8 @@ pub fn read(repository: Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<u64
 
 /// Makes a revision of the current list and `number`. `Internal` if the current one is half a tree.
 pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
-    let (tree, environment) = (TreeKind::Files, Environment::base());
+    let tree = TreeKind::Files;
+    let environment = Environment::base();
     let current = files.consensus().tables().environment(tree, &environment).map(|record| record.current);
     let (before, previous) = current.map(|current| (current.commit, current.version)).unzip();
     if let Some(before) = before {

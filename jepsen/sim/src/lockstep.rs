@@ -46,7 +46,8 @@ impl Clock for StoppedClock {
 
 /// Runs the states of a job.
 pub async fn run(work: Work, context: Context, relay: Relay) -> Outcome {
-    let ((tell, turns), function) = (mpsc::channel(), work.function.clone());
+    let (tell, turns) = mpsc::channel();
+    let function = work.function.clone();
     std::thread::spawn(move || drop(tell.send(Turn::Ended(call(work, context, Lockstep(tell.clone()))))));
     loop {
         let turn = turns.recv().unwrap_or_else(|_| Turn::Ended(Err(FunctionError::Failed("the engine panicked".into()))));

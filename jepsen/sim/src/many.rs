@@ -125,7 +125,8 @@ pub fn outcome_of(options: Options, done: &Result<Run, RunError>) -> Outcome {
 
 /// Runs all of them, two at a time, and says what came of each, in their order. `told` hears of each as it ends.
 pub fn run_all(all: &[Options], told: impl Fn(&Outcome) + Sync) -> Vec<Outcome> {
-    let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::with_capacity(all.len())));
+    let next = AtomicUsize::new(0);
+    let done = Mutex::new(Vec::with_capacity(all.len()));
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| {

@@ -40,7 +40,8 @@ pub struct Miner {
 impl Miner {
     /// For these minions.
     pub fn new(rng: ChaCha8Rng, minions: Vec<Host>, history: History) -> Self {
-        let (minion, request) = (Host::Minion(1), RequestId::from_bytes([0; 16]));
+        let minion = Host::Minion(1);
+        let request = RequestId::from_bytes([0; 16]);
         Self { rng, history, minions, phase: Phase::Idle { until: Duration::ZERO }, value: 0, minion, request }
     }
 
@@ -138,7 +139,8 @@ impl Miner {
         if !worked {
             return None;
         }
-        let (value, minion) = (self.value, self.minion);
+        let value = self.value;
+        let minion = self.minion;
         self.history.note("miner", Op::Mine { minion: minion.name(), value }, at.0, now);
         Some((minion, Mined { value, at }))
     }

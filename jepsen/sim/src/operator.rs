@@ -139,7 +139,8 @@ impl Operator {
             RequestId::from_bytes(*bytes)
         };
         if let Some((minion, accepts)) = self.keys.last().cloned() {
-            let (request, name) = (request(&mut self.rng, &mut bytes), minion.to_string());
+            let request = request(&mut self.rng, &mut bytes);
+            let name = minion.to_string();
             let (ask, op) = if accepts {
                 (Ask::AcceptKey { minion, request }, Op::Accept { minion: name })
             } else {
@@ -162,8 +163,8 @@ impl Operator {
         let is_batch = self.load.batches && self.rng.random_bool(if self.load.short_slots { 0.9 } else { 0.2 });
         let batch = is_batch.then(|| {
             let size_max = if self.load.short_slots { 2 } else { 3 };
-            let (size, wait_ms) =
-                (BatchSize::Minions(self.rng.random_range(1..=size_max)), self.rng.random_range(0..100));
+            let size = BatchSize::Minions(self.rng.random_range(1..=size_max));
+            let wait_ms = self.rng.random_range(0..100);
             Batch { size, wait_ms, failhard: false }
         });
         let (ttl_ms, seconds) = match (is_batch, self.load.short_slots) {
@@ -202,7 +203,8 @@ impl Operator {
             return self.pause(wish, now);
         };
         self.ask_twice(&mut wish, master, &living, masters);
-        let (ticket, boot) = (requests.ask(wish.ask.clone()), masters[master].boots.get());
+        let ticket = requests.ask(wish.ask.clone());
+        let boot = masters[master].boots.get();
         Phase::Asked { wish, requests, master, boot, ticket, since: now }
     }
 

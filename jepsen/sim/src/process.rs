@@ -85,7 +85,9 @@ mod tests {
     #[test]
     fn an_outcome_comes_through_as_it_was() {
         let options = Options::new(Nemesis::Classic, 9);
-        let (broken, digest, simulated) = (vec!["it's broken".into()], [7; 32], Duration::from_millis(1_234));
+        let broken = vec!["it's broken".into()];
+        let digest = [7; 32];
+        let simulated = Duration::from_millis(1_234);
         let whole = Outcome { options, broken, is_empty: false, operations: 5, digest, simulated };
         let told = of_process(&format!("cat <<'END'\n{}\nEND\nexit 1", line(&whole))).expect("an outcome");
         assert_eq!(told, whole);

@@ -150,7 +150,8 @@ impl Requests {
 pub async fn serve(requests: Rc<Requests>, node: Rc<Node>) {
     loop {
         let (ticket, ask) = requests.next().await;
-        let (requests, node) = (Rc::clone(&requests), Rc::clone(&node));
+        let requests = Rc::clone(&requests);
+        let node = Rc::clone(&node);
         tokio::task::spawn_local(async move {
             let told = answer(&node, ask).await.unwrap_or_else(Answered::Failed);
             requests.inner.borrow_mut().answers.insert(ticket, told);
@@ -200,7 +201,8 @@ async fn decide_key(consensus: &Consensus, minion: MinionId, request: RequestId,
     let Some(key) = consensus.tables().key(&minion) else {
         return Err(ApiError::new(ApiErrorCode::NotFound, format!("{minion} has shown no key")));
     };
-    let (keys, by) = (vec![(minion, key.fingerprint())], "operator".to_owned());
+    let keys = vec![(minion, key.fingerprint())];
+    let by = "operator".to_owned();
     let command = if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
     let write = ProposeRequest::control(Command::Key(command)).with_id(request);
     let committed = consensus.propose(write).await.map_err(proposed)?;

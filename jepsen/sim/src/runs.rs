@@ -45,8 +45,8 @@ pub fn write(repository: &dyn Repository, tree: TreeKind, number: &str) -> Resul
 
 /// Makes the files current that have an even `number`, or the pillar that has an odd one.
 pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
-    let (tree, environment) =
-        (if number.is_multiple_of(2) { TreeKind::Files } else { TreeKind::Pillar }, Environment::base());
+    let tree = if number.is_multiple_of(2) { TreeKind::Files } else { TreeKind::Pillar };
+    let environment = Environment::base();
     let previous = files.consensus().tables().environment(tree, &environment).map(|record| record.current.version);
     let _writing = files.writing(tree).await;
     let commit = files.with(tree, move |repository| write(&**repository, tree, &number.to_string())).await;
@@ -59,7 +59,8 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
 
 /// Judges every run that `tables` hold, but for those from before the first pushes and those whose minion crashed.
 pub fn judge_all(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
-    let (mut found, mut judged) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut judged = 0;
     for summary in tables.jobs(None, 100_000, false)? {
         let named = tables.signed_job(&summary.jid)?.and_then(|signed| signed.peek().ok()?.revisions);
         let Some(named) = named.filter(|named| !named.files.is_empty() && !named.pillar.is_empty()) else { continue };

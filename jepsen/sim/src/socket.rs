@@ -267,7 +267,8 @@ where
                 accepted = listener.accept() => accepted,
             };
             let Ok((stream, from)) = accepted else { return };
-            let (served, stop) = (serve(connections.add(stream), from.to_string()), stop.clone());
+            let served = serve(connections.add(stream), from.to_string());
+            let stop = stop.clone();
             tokio::spawn(async move {
                 tokio::select! {
                     biased;

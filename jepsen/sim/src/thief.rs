@@ -40,7 +40,8 @@ impl Thief {
         let disk = Keyring::load_shares(&master.disk, &master.config.data_dir).ok()?;
         for (number, threshold) in [Some((holders.number, holders.threshold)), under_way].into_iter().flatten() {
             let Some(share) = disk.candidate(number).and_then(|bytes| Share::from_bytes(&bytes).ok()) else { continue };
-            let (id, held) = (master.id.get(), self.stolen.entry(number).or_default());
+            let id = master.id.get();
+            let held = self.stolen.entry(number).or_default();
             if held.contains_key(&id) || held.len() + 1 >= usize::from(threshold) {
                 continue;
             }

@@ -110,7 +110,8 @@ impl Watch {
     fn look_at_master(&mut self, master: &Master) {
         let open = master.open.borrow();
         let Some((_, consensus)) = open.as_ref() else { return };
-        let (host, name) = (master.host, master.host.name());
+        let host = master.host;
+        let name = master.host.name();
         self.look_at_leader(consensus, &name);
         // A master that leads was elected since its start, so it has heard a majority. Do not ask for its last contact: that is an
         // instant of the simulated clock, and out here the real one runs, which would make the run depend on the machine's speed.
@@ -143,7 +144,9 @@ impl Watch {
             if holds >= mined.value {
                 continue;
             }
-            let (minion, master, committed) = (minion.name(), name.clone(), mined.value);
+            let minion = minion.name();
+            let master = name.clone();
+            let committed = mined.value;
             self.found.insert(Violation::MineBack { minion, master, holds, committed });
         }
     }
@@ -151,7 +154,8 @@ impl Watch {
     /// The level rises when every voter knows the next one. A learner that was away then has to be upgraded, and may vote later:
     /// a master counts as what it was when the level came to it.
     fn look_at_level(&mut self, master: &Master, consensus: &Consensus) {
-        let (knows, stands) = (master.level.get(), consensus.tables().level());
+        let knows = master.level.get();
+        let stands = consensus.tables().level();
         if stands <= knows || !self.outgrown.insert(master.host) {
             return;
         }
@@ -186,8 +190,10 @@ impl Watch {
         if leader.term > self.newest_led && leader.term >= self.newest_term {
             self.newest_led = leader.term;
             if leader.last_log < self.newest_applied {
-                let (master, term) = (name.to_owned(), leader.term);
-                let (last, applied) = (leader.last_log, self.newest_applied);
+                let master = name.to_owned();
+                let term = leader.term;
+                let last = leader.last_log;
+                let applied = self.newest_applied;
                 self.found.insert(Violation::Incomplete { master, term, last, applied });
             }
         }
@@ -199,7 +205,8 @@ impl Watch {
         let status = minion.agent.borrow().as_ref().map(|agent| agent.status());
         let accepted = status.filter(|status| matches!(status.standing, Some(KeyStatus::Accepted { .. })));
         if let Some(attached) = accepted.and_then(|status| status.attached) {
-            let (minion, cause) = (minion.host.name(), "its key is rejected".to_owned());
+            let minion = minion.host.name();
+            let cause = "its key is rejected".to_owned();
             self.found.insert(Violation::Attached { minion, master: attached.name, cause });
         }
     }

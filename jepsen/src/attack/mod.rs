@@ -145,7 +145,8 @@ fn spawn(attackers: &mut JoinSet<()>, testbed: &Arc<Testbed>, rogues: &Arc<Rogue
     for (stranger, name) in STRANGERS {
         let quick = matches!(stranger, Stranger::Flood | Stranger::Resets);
         for _ in 0..if quick { 1 } else { WORKERS } {
-            let (testbed, mut dice) = (Arc::clone(testbed), next());
+            let testbed = Arc::clone(testbed);
+            let mut dice = next();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
                     testbed.note(name, strangers::attack(stranger, &testbed, &mut dice).await);
@@ -157,7 +158,9 @@ fn spawn(attackers: &mut JoinSet<()>, testbed: &Arc<Testbed>, rogues: &Arc<Rogue
         // The accepted ones take turns anyway.
         let workers = if matches!(rogue, Rogue::UnknownKey | Rogue::RubbishAfter | Rogue::Replay) { 2 } else { 1 };
         for _ in 0..workers {
-            let (testbed, rogues, mut dice) = (Arc::clone(testbed), Arc::clone(rogues), next());
+            let testbed = Arc::clone(testbed);
+            let rogues = Arc::clone(rogues);
+            let mut dice = next();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
                     testbed.note(name, rogues.attack(rogue, &testbed, &mut dice).await);
@@ -167,7 +170,9 @@ fn spawn(attackers: &mut JoinSet<()>, testbed: &Arc<Testbed>, rogues: &Arc<Rogue
     }
     for (operator, name) in OPERATORS {
         for _ in 0..WORKERS {
-            let (testbed, speaker, mut dice) = (Arc::clone(testbed), Arc::clone(speaker), next());
+            let testbed = Arc::clone(testbed);
+            let speaker = Arc::clone(speaker);
+            let mut dice = next();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
                     testbed.note(name, speaker.attack(operator, &testbed, &mut dice).await);

@@ -95,7 +95,8 @@ impl Speaker {
     /// Sends one request and gives status and text of the whole answer; of a stream, what comes until it pauses.
     pub async fn ask(&self, to: SocketAddr, head: &str, body: &str, dice: &mut Dice) -> anyhow::Result<(u16, String)> {
         let mut stream = self.send(to, head, body, dice).await?;
-        let (mut answer, mut patience) = (Vec::with_capacity(64 * 1024), ENDED_WITHIN);
+        let mut answer = Vec::with_capacity(64 * 1024);
+        let mut patience = ENDED_WITHIN;
         while let Ok(Ok(1..)) = tokio::time::timeout(patience, stream.read_buf(&mut answer)).await {
             if String::from_utf8_lossy(&answer).contains("content-type: text/event-stream") {
                 patience = STREAM_PAUSE;

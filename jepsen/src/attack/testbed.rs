@@ -74,7 +74,10 @@ impl Testbed {
         let ports = fleet.ports();
         let targets = fleet.masters.iter().map(|master| {
             let at = |port| SocketAddr::from((master.address, port));
-            let (fanout, session, mesh, api) = (at(ports.publish), at(ports.session), at(ports.mesh), at(ports.api));
+            let fanout = at(ports.publish);
+            let session = at(ports.session);
+            let mesh = at(ports.mesh);
+            let api = at(ports.api);
             Target { fanout, session, mesh, api }
         });
         Self { targets: targets.collect(), ca, over: CancellationToken::new(), strikes: Mutex::default() }

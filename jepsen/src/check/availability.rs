@@ -152,7 +152,8 @@ fn measure_leaders(
     }
     seen.sort_unstable();
     for pair in seen.windows(2) {
-        let ((_, before_term, before), (at, term, leader)) = (pair[0], pair[1]);
+        let (_, before_term, before) = pair[0];
+        let (at, term, leader) = pair[1];
         if before == leader || before_term >= term {
             continue;
         }

@@ -6,7 +6,8 @@ use saltern_lab::measure::Spread;
 use std::collections::BTreeMap;
 
 fn at(op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
-    let (begun_ns, ended_ns) = (begun_ms * 1_000_000, ended_ms as i64 * 1_000_000);
+    let begun_ns = begun_ms * 1_000_000;
+    let ended_ns = ended_ms as i64 * 1_000_000;
     Operation { process: "client".into(), op, ok: true, revision: 1, begun_ns, ended_ns }
 }
 

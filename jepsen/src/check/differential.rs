@@ -138,7 +138,8 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
         let action = if span.writes { Action::Write(number as u64 % 5 + 1) } else { Action::Read(Vec::new()) };
         calls.push(Call { action, begun_ns: span.begun, ended_ns: span.ended, above: 0, upto: u64::MAX });
     }
-    let (mut value, mut revision) = (0, 0);
+    let mut value = 0;
+    let mut revision = 0;
     // The revision at the moment of each effect, and what was applied when each operation ended.
     let mut applied: Vec<(u64, u64)> = Vec::new();
     for number in by_effect(&spans) {
@@ -192,7 +193,8 @@ fn our_verdict(calls: &[Call<u64>]) -> bool {
 
 #[test]
 fn registers_are_judged_as_an_independent_checker_judges_them() {
-    let (mut possible, mut impossible) = (0, 0);
+    let mut possible = 0;
+    let mut impossible = 0;
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut calls = register(&mut rng);
@@ -224,7 +226,8 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
         let added =
             writes.iter().map(|number| Added { begun_ns: spans[*number].begun, ended_ns: spans[*number].ended });
         let added: Vec<Added> = added.collect();
-        let (mut state, mut reads) = (vec![false; added.len()], Vec::new());
+        let mut state = vec![false; added.len()];
+        let mut reads = Vec::new();
         for number in by_effect(&spans) {
             match (writes.iter().position(|write| *write == number), spans[number].ended) {
                 (Some(element), _) => state[element] = true,
@@ -254,11 +257,15 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
 
 /// Eight clients that always overlap; of every thirty operations one is a write that is never heard of again, until five are.
 fn many(count: u64) -> Vec<Call<u64>> {
-    let (mut calls, mut value, mut unheard) = (Vec::new(), 0, 0);
+    let mut calls = Vec::new();
+    let mut value = 0;
+    let mut unheard = 0;
     for number in 0..count {
-        let (begun_ns, ended_ns) = (number * 10, Some(number * 10 + 75));
+        let begun_ns = number * 10;
+        let ended_ns = Some(number * 10 + 75);
         // An operation takes effect in the middle of its time, so they take effect in the order of their numbers.
-        let (above, upto) = (number.saturating_sub(8), number + 1);
+        let above = number.saturating_sub(8);
+        let upto = number + 1;
         let mut call = Call { action: Action::Read(vec![value]), begun_ns, ended_ns, above, upto };
         if number % 3 == 0 {
             value = number + 1;

@@ -175,7 +175,8 @@ impl<V: Clone + Ord> Search<'_, V> {
 
     /// Every configuration in which `call` has just come in, its bit given back.
     fn carried_on(&self, call: usize, bit: u128, bounded: bool) -> Result<BTreeSet<Configuration<V>>, String> {
-        let (mut seen, mut next) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut next = BTreeSet::new();
         let mut left: Vec<Configuration<V>> = self.configurations.iter().cloned().collect();
         let useful = self.useful();
         while let Some((done, value)) = left.pop() {

@@ -171,9 +171,11 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
         }
     }
     effects.sort_unstable();
-    let (mut state, mut history) = (Lists::new(), Vec::new());
+    let mut state = Lists::new();
+    let mut history = Vec::new();
     for (number, (_, begun, ended, writes)) in effects.into_iter().enumerate() {
-        let (element, ended) = (number as u64 + 1, ended as i64);
+        let element = number as u64 + 1;
+        let ended = ended as i64;
         if writes {
             let to: &[&str] = [&["a"][..], &["b"], &["a", "b"]].choose(rng).copied().unwrap_or(&["a"]);
             for list in to {
@@ -233,7 +235,8 @@ fn lists_are_judged_as_a_search_of_all_orders_judges_them() {
         if seed % 3 > 0 {
             spoil(&mut history, &mut rng);
         }
-        let (ours, theirs) = (found(&history), their_verdict(&history));
+        let ours = found(&history);
+        let theirs = their_verdict(&history);
         assert_eq!(ours.is_empty(), theirs, "seed {seed}: {ours:?} {history:#?}");
         impossible += u64::from(!theirs);
     }

@@ -11,7 +11,8 @@ const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const SECOND: u64 = 1_000_000_000;
 
 fn operation(process: &str, op: Op, revision: u64, begun_s: u64, ended_s: u64) -> Operation {
-    let (begun_ns, ended_ns) = (begun_s * SECOND, (ended_s * SECOND) as i64);
+    let begun_ns = begun_s * SECOND;
+    let ended_ns = (ended_s * SECOND) as i64;
     Operation { process: process.into(), op, ok: true, revision, begun_ns, ended_ns }
 }
 

@@ -334,7 +334,8 @@ impl<'a> Facts<'a> {
     /// An operation on a register: when it was open, and between which revisions it stands.
     fn call<V>(&self, operation: &Operation, action: Action<V>) -> Call<V> {
         let upto = if operation.ok && operation.revision > 0 { operation.revision } else { u64::MAX };
-        let (begun_ns, ended_ns) = (operation.begun_ns, operation.ended());
+        let begun_ns = operation.begun_ns;
+        let ended_ns = operation.ended();
         Call { action, begun_ns, ended_ns, above: self.known.before(begun_ns), upto }
     }
 }

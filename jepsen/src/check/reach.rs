@@ -28,7 +28,8 @@ pub(super) struct Reach<'a> {
 pub(super) fn check(reach: &Reach<'_>, found: &mut BTreeSet<Violation>) {
     for (minion, changes) in &reach.works {
         if let Some((since_ns, None)) = changes.last() {
-            let (minion, since_ms) = ((*minion).to_owned(), since_ns / 1_000_000);
+            let minion = (*minion).to_owned();
+            let since_ms = since_ns / 1_000_000;
             found.insert(Violation::Adrift { minion, since_ms });
         }
     }
@@ -55,7 +56,8 @@ impl<'a> Reach<'a> {
 
     /// The longest time from `since_ns` to `until_ns` in which no strike concerned `minion`.
     pub(super) fn calm(&self, minion: &str, since_ns: u64, until_ns: u64) -> Duration {
-        let (mut longest, mut free_ns) = (0, since_ns);
+        let mut longest = 0;
+        let mut free_ns = since_ns;
         for strike in self.strikes.iter().filter(|strike| self.concerns(strike, minion)) {
             longest = longest.max(strike.begun_ns.min(until_ns).saturating_sub(free_ns));
             free_ns = free_ns.max(strike.ended_ns);
@@ -82,7 +84,8 @@ mod tests {
     const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 
     fn at(process: &str, op: Op, begun_s: u64, ended_s: u64) -> Operation {
-        let (begun_ns, ended_ns) = (begun_s * 1_000_000_000, ended_s as i64 * 1_000_000_000);
+        let begun_ns = begun_s * 1_000_000_000;
+        let ended_ns = ended_s as i64 * 1_000_000_000;
         Operation { process: process.into(), op, ok: true, revision: begun_s, begun_ns, ended_ns }
     }
 
@@ -104,7 +107,8 @@ mod tests {
         history.extend([at("jobs-1", submitted, 10, 11)].into_iter().chain(more));
         for master in MASTERS {
             history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 100, 100));
-            let (mut returns, mut missing) = (BTreeMap::new(), Vec::new());
+            let mut returns = BTreeMap::new();
+            let mut missing = Vec::new();
             if expired {
                 missing.push(("a".to_owned(), "expired".to_owned()));
             } else {

@@ -26,7 +26,8 @@ struct Read<'a> {
 }
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    let (writes, reads) = (writes_of(facts), reads_of(facts));
+    let writes = writes_of(facts);
+    let reads = reads_of(facts);
     for (register, writes) in &writes {
         let shown = Shown::of(register, writes, &reads);
         let acknowledged = Acknowledged::of(writes);
@@ -41,7 +42,8 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             if value < handed_in {
                 wrong(format!("and revision {}, which it handed in, has {handed_in}", read.at_least));
             }
-            let (revision, held) = (read.operation.revision, shown.upto(read.operation.revision));
+            let revision = read.operation.revision;
+            let held = shown.upto(read.operation.revision);
             if value < held {
                 wrong(format!("and revision {revision}, which it names, has {held}"));
             }
@@ -140,7 +142,8 @@ fn early(facts: &Facts<'_>, writes: &Writes<'_>, read: &Read<'_>, value: u64) ->
     if read.operation.ended().is_some_and(|end| write.begun_ns > end) {
         return Some("whose write began later".into());
     }
-    let (above, revision) = (facts.known.before(write.begun_ns), read.operation.revision);
+    let above = facts.known.before(write.begun_ns);
+    let revision = read.operation.revision;
     (revision > 0 && revision <= above)
         .then(|| format!("at revision {revision}, and its write began when {above} was known"))
 }
@@ -150,7 +153,8 @@ fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
     let mut sessions: BTreeMap<(&str, &str), Vec<(&Operation, u64)>> = BTreeMap::new();
     for read in reads.iter().filter(|read| read.mode == ReadMode::Session) {
         if read.operation.revision < read.at_least {
-            let (at, revision) = (super::place(read.operation), read.operation.revision);
+            let at = super::place(read.operation);
+            let revision = read.operation.revision;
             let cause = format!("revision {revision}, and {} was handed in", read.at_least);
             found.insert(Violation::Register { register: "all".into(), at, cause });
         }
@@ -161,7 +165,8 @@ fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
     for ((_, register), mut reads) in sessions {
         reads.sort_by_key(|(operation, _)| operation.begun_ns);
         for pair in reads.windows(2) {
-            let ((earlier, before), (later, after)) = (pair[0], pair[1]);
+            let (earlier, before) = pair[0];
+            let (later, after) = pair[1];
             if after < before && earlier.ended().is_some_and(|end| end <= later.begun_ns) {
                 let cause = format!("{after}, and its session had read {before}");
                 found.insert(Violation::Register { register: register.to_owned(), at: super::place(later), cause });

@@ -49,7 +49,8 @@ fn check_register(
     reads: &[(&Operation, &BTreeMap<String, u64>)],
     found: &mut BTreeSet<Violation>,
 ) {
-    let (writes, first) = (calls.len(), initial(register, &calls, reads));
+    let writes = calls.len();
+    let first = initial(register, &calls, reads);
     for (operation, values) in reads {
         let value = values.get(register).copied().unwrap_or_default();
         calls.push(facts.call(operation, Action::Read(vec![value])));

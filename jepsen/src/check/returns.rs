@@ -119,6 +119,9 @@ impl Jobs<'_> {
 }
 
 fn wrong(found: &mut BTreeSet<Violation>, jid: &str, minion: &str, at: &str, cause: &str) {
-    let (jid, minion, at, cause) = (jid.to_owned(), minion.to_owned(), at.to_owned(), cause.to_owned());
+    let jid = jid.to_owned();
+    let minion = minion.to_owned();
+    let at = at.to_owned();
+    let cause = cause.to_owned();
     found.insert(Violation::Outcome { jid, minion, at, cause });
 }

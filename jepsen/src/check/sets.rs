@@ -99,7 +99,8 @@ fn check_chain(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
     let mut by_size: Vec<usize> = (0..reads.len()).collect();
     by_size.sort_by_key(|read| reads[*read].has.iter().filter(|has| **has).count());
     for pair in by_size.windows(2) {
-        let (small, large) = (&reads[pair[0]], &reads[pair[1]]);
+        let small = &reads[pair[0]];
+        let large = &reads[pair[1]];
         if let Some(element) = (0..small.has.len()).find(|element| small.has[*element] && !large.has[*element]) {
             flaws.insert((pair[1], Flaw::Crossed(element)));
         }
@@ -108,7 +109,8 @@ fn check_chain(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
 
 /// A read that begins after another one ended shows all that it showed.
 fn check_time(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
-    let (mut begun, mut ended): (Vec<usize>, Vec<usize>) = ((0..reads.len()).collect(), (0..reads.len()).collect());
+    let mut begun: Vec<usize> = (0..reads.len()).collect();
+    let mut ended: Vec<usize> = (0..reads.len()).collect();
     begun.sort_by_key(|read| reads[*read].begun_ns);
     ended.sort_by_key(|read| reads[*read].ended_ns);
     let mut ended = ended.into_iter().peekable();
@@ -138,7 +140,8 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         let (Op::ReadKeys { keys } | Op::FinalKeys { keys }) = &operation.op else { continue };
         let has: Vec<bool> = members.iter().map(|(name, _)| keys.contains_key(*name)).collect();
         if operation.op.is_of_a_client() {
-            let (begun_ns, ended_ns) = (operation.begun_ns, operation.ended().unwrap_or(u64::MAX));
+            let begun_ns = operation.begun_ns;
+            let ended_ns = operation.ended().unwrap_or(u64::MAX);
             reads.push(Found { begun_ns, ended_ns, has });
             read.push(operation);
         } else {
@@ -185,7 +188,9 @@ fn check_last(members: &[(&str, Added)], last: &BTreeMap<&str, Vec<usize>>, foun
     for (master, missing) in last.iter().filter(|(_, missing)| !missing.is_empty()) {
         let masters = last.values().filter(|other| *other == missing).count();
         let names: Vec<&str> = missing.iter().map(|place| members[*place].0).collect();
-        let (shape, names, all) = (shape(missing, told), named(&names), last.len());
+        let shape = shape(missing, told);
+        let names = named(&names);
+        let all = last.len();
         let what = format!("the enrolment of {names} ({shape}, on {masters} of {all} masters)");
         found.insert(Violation::Lost { what, at: format!("{master}, at the end") });
     }

@@ -26,7 +26,8 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     }
     for ((token, minion), times) in starts_of(facts) {
         let wanted = asked.get(token).is_some_and(|job| job.minions.contains(minion));
-        let (token, minion) = (token.to_owned(), minion.to_owned());
+        let token = token.to_owned();
+        let minion = minion.to_owned();
         if times > 1 {
             found.insert(Violation::StartedTwice { token: token.clone(), minion: minion.clone(), times });
         }

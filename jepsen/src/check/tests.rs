@@ -353,7 +353,8 @@ fn who_does_not_come_up_is_found() {
 #[test]
 fn a_master_that_runs_on_corrupt_data_is_found() {
     let mut history = good();
-    let (master, cause) = ("master-2".to_owned(), "the durable mark is gone".to_owned());
+    let master = "master-2".to_owned();
+    let cause = "the durable mark is gone".to_owned();
     history.push(operation("nemesis", Op::RanCorrupt { master: master.clone(), cause: cause.clone() }, 15, 16));
     assert_eq!(check(&history), [Violation::RanCorrupt { master, cause }]);
     assert_eq!(Verdict::of(&check(&history)), Verdict::Fail);

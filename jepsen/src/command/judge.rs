@@ -39,7 +39,8 @@ impl Judge {
         }
         if let Some(path) = &self.report {
             let facts = results::facts(&said);
-            let (title, replay) = (results::title(&said), results::replay(&said, &self.history));
+            let title = results::title(&said);
+            let replay = results::replay(&said, &self.history);
             let run = report::Run { title, replay, facts, operations: &operations, violations: &violations };
             write(path, &report::page(&run))?;
         }

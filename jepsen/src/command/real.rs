@@ -97,7 +97,9 @@ impl Real {
         }
         let said = done.report.summary();
         if let Some(path) = &self.report {
-            let (title, facts, replay) = (results::title(&said), results::facts(&said), done.report.replay.clone());
+            let title = results::title(&said);
+            let facts = results::facts(&said);
+            let replay = done.report.replay.clone();
             let violations = &done.report.violations;
             let page = report::page(&report::Run { title, replay, facts, operations: &done.history, violations });
             std::fs::write(path, page).with_context(|| path.display().to_string())?;

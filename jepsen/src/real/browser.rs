@@ -113,7 +113,8 @@ impl Browser {
             }
         })?;
         let clock = SystemClock::new();
-        let (session, complaints) = (None, Vec::new());
+        let session = None;
+        let complaints = Vec::new();
         let mut browser = Self { child, commands, answers, clock, session, next: 0, complaints, _home: home };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))?;
         let attach = json!({ "targetId": target["targetId"], "flatten": true });

@@ -287,7 +287,8 @@ impl Mix {
 
     /// What stands in every master's configuration.
     pub fn master_extra(&self) -> String {
-        let (entries, keep) = (self.snapshot_entries, self.snapshot_entries / 4);
+        let entries = self.snapshot_entries;
+        let keep = self.snapshot_entries / 4;
         format!("snapshot_entries: {entries}\nlog_keep_entries: {keep}\n")
     }
 }

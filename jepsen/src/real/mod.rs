@@ -202,7 +202,8 @@ pub async fn eventually<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) ->
 
 /// What a command printed, both streams, for messages.
 pub fn said(output: &Output) -> String {
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     format!("exit {:?}\nstdout: {out}\nstderr: {err}", output.status.code())
 }
 

@@ -212,7 +212,9 @@ impl fmt::Display for Report {
             writeln!(f, "logs and data are kept in {}", kept.display())?;
         }
         let again = if self.verdict() == Verdict::Pass { String::new() } else { format!("; again: {}", self.replay) };
-        let (mix, seed, took) = (self.mix, self.options.seed, self.took.as_secs_f64());
+        let mix = self.mix;
+        let seed = self.options.seed;
+        let took = self.took.as_secs_f64();
         write!(f, "{mix}, seed {seed}: {} ({took:.1} s){again}", word(self.verdict()).to_uppercase())
     }
 }

@@ -124,7 +124,8 @@ pub fn replay(mix: &Mix, options: &Options) -> String {
     let power = if *power { " --power" } else { "" };
     let planted = planted.as_ref().map(|name| format!(" --planted {name}")).unwrap_or_default();
     let readers = if *readers == reads::CLIENTS { String::new() } else { format!(" --readers {readers}") };
-    let (name, seconds) = (mix.name, time.as_secs());
+    let name = mix.name;
+    let seconds = time.as_secs();
     format!(
         "saltern-jepsen real --mix {name} --seed {seed} --seconds {seconds} --masters {masters}{power}{planted}{readers}"
     )
@@ -176,7 +177,8 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
 /// The report of a run in which a process no longer comes up: there is no settling and there are no final reads.
 fn ended_early(mix: &Mix, options: &Options, testbed: &Testbed, load: &Load) -> Done {
     let history = load.site.history.operations();
-    let (weather, now) = (testbed.net.weather(), load.site.now());
+    let weather = testbed.net.weather();
+    let now = load.site.now();
     let struck = BTreeMap::new();
     let report = Report::new(mix, options, &history, struck, Vec::new(), testbed.power_cycles, weather, now);
     Done { history, report }

@@ -85,7 +85,8 @@ fn is_ours(job: &JobSummary) -> bool {
 
 /// Every job that a master lists, a majority confirmed.
 async fn list(site: &Site, number: usize) -> anyhow::Result<Vec<JobSummary>> {
-    let (mut jobs, mut before) = (Vec::new(), String::new());
+    let mut jobs = Vec::new();
+    let mut before = String::new();
     loop {
         let path = format!("/v1/jobs?limit={PAGE}{before}");
         let page =
@@ -99,7 +100,8 @@ async fn list(site: &Site, number: usize) -> anyhow::Result<Vec<JobSummary>> {
 }
 
 async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyhow::Result<()> {
-    let (site, master) = (&load.site, &load.ports[number].master);
+    let site = &load.site;
+    let master = &load.ports[number].master;
     let client = || -> Client { site.client_of(number) };
     let keys = again(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await }).await?.value;
     let at = site.now();
@@ -168,7 +170,8 @@ fn read_marks(site: &Site) -> anyhow::Result<()> {
         let (token, minion) = name.split_once('.').with_context(|| format!("{name} is no mark"))?;
         let times = std::fs::read_to_string(entry.path())?.lines().count();
         let times = cast::saturating::<u64>(times);
-        let (token, minion) = (token.to_owned(), minion.to_owned());
+        let token = token.to_owned();
+        let minion = minion.to_owned();
         site.history.note("disk", Op::Started { token, minion, times }, 0, at);
     }
     Ok(())

@@ -102,7 +102,8 @@ impl Site {
 
     /// A client that begins at a drawn master and goes on to the others.
     pub fn client(&self, rng: &mut ChaCha8Rng, request: Option<RequestId>) -> Client {
-        let (count, first) = (self.sockets.len(), rng.random_range(0..self.sockets.len()));
+        let count = self.sockets.len();
+        let first = rng.random_range(0..self.sockets.len());
         let servers = (0..count).map(|step| Server::Unix(self.sockets[(first + step) % count].clone()));
         Client::new(servers.collect(), Arc::new(SystemEntropy), request)
     }

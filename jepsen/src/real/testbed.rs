@@ -432,7 +432,8 @@ impl Testbed {
         self.apart.clear();
         for number in 0..self.cluster.fleet.minions.len() {
             let minion = &mut self.cluster.fleet.minions[number];
-            let (id, ended) = (minion.id.clone(), minion.process.as_mut().and_then(Process::ended));
+            let id = minion.id.clone();
+            let ended = minion.process.as_mut().and_then(Process::ended);
             if let Some(ended) = ended {
                 self.not_up(&id, format!("it ended by itself: {ended}"));
                 self.cluster.fleet.minions[number].process = None;

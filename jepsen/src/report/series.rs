@@ -14,9 +14,13 @@ fn ms(ns: u64) -> u64 {
 pub fn of(operations: &[Operation]) -> Series {
     let end_ms = |operation: &Operation| ms(operation.begun_ns.max(operation.ended().unwrap_or(0)));
     let length_ms = operations.iter().map(end_ms).max().unwrap_or_default().max(1);
-    let (mut ended, mut phases, mut leaders, mut faults) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut ended = Vec::new();
+    let mut phases = Vec::new();
+    let mut leaders = Vec::new();
+    let mut faults = Vec::new();
     for operation in operations {
-        let (from_ms, to_ms) = (ms(operation.begun_ns), end_ms(operation));
+        let from_ms = ms(operation.begun_ns);
+        let to_ms = end_ms(operation);
         match &operation.op {
             Op::Phase { phase } => phases.push((from_ms, phase.as_str())),
             Op::Leads { master, .. } => leaders.push((from_ms, master.as_str())),
@@ -47,7 +51,8 @@ fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
         }
     }
     changes.sort_unstable();
-    let (mut working, mut counts) = (BTreeSet::new(), Vec::new());
+    let mut working = BTreeSet::new();
+    let mut counts = Vec::new();
     for (at, minion, works) in changes {
         if works {
             working.insert(minion);

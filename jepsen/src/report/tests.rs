@@ -8,7 +8,8 @@ use saltern_lab::timeline::Band;
 use std::collections::BTreeSet;
 
 fn at(process: &str, op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
-    let (begun_ns, ended_ns) = (begun_ms * 1_000_000, (ended_ms * 1_000_000) as i64);
+    let begun_ns = begun_ms * 1_000_000;
+    let ended_ns = (ended_ms * 1_000_000) as i64;
     Operation { process: process.into(), op, ok: true, revision: begun_ms, begun_ns, ended_ns }
 }
 

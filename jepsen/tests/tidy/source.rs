@@ -60,7 +60,8 @@ pub fn top_dirs() -> Vec<String> {
 fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
     for entry in std::fs::read_dir(dir).expect("a directory can be listed") {
         let entry = entry.expect("a directory can be listed");
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         let kind = entry.file_type().expect("a file has a type");
         let name = name.to_string_lossy();
         let own = name != "target" && (!name.starts_with('.') || DOTFOLDERS.contains(&&*name));

@@ -40,7 +40,8 @@ pub fn end_own(mark: &str) -> String {
         Ok(processes) => processes,
         Err(error) => return format!("Its process group was ended; other processes of it cannot be listed: {error}."),
     };
-    let (own, name) = (getpid(), format!("{JOB_VARIABLE}={mark}"));
+    let own = getpid();
+    let name = format!("{JOB_VARIABLE}={mark}");
     let mut daemons = Vec::new();
     // A supervisor leads a session that is its job's alone, whatever became of the mark in there.
     let jobs_session = carries(own, &name).then(|| i64::from(own.as_raw_nonzero().get()));

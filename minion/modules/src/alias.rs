@@ -53,7 +53,8 @@ fn parse(text: &str) -> Vec<Entry> {
 }
 
 fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
-    let (name, mut entries) = (args.word("name", "._-+@")?, parse(&host.read_config(FILE)?));
+    let name = args.word("name", "._-+@")?;
+    let mut entries = parse(&host.read_config(FILE)?);
     let (foretold, done) = match (entries.iter_mut().find(|entry| entry.name == name), target) {
         (None, None) => return as_wanted(host, format!("Alias {name} already absent")),
         (Some(entry), Some(target)) if entry.target == target => {

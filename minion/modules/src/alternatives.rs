@@ -95,8 +95,9 @@ fn run(host: &HostMut, args: &Args, action: &str) -> Outcomes {
 }
 
 fn install(host: &Host, args: &Args) -> Looked {
-    let (program, group, path) =
-        (command(host, args, "install")?, Group::read(host, args)?, absolute(host, args, "path")?);
+    let program = command(host, args, "install")?;
+    let group = Group::read(host, args)?;
+    let path = absolute(host, args, "path")?;
     let subject = format!("Alternative {path} for {}", group.name);
     if group.has(&path) {
         return Found::as_wanted(format!("{subject} is already registered"));
@@ -106,8 +107,9 @@ fn install(host: &Host, args: &Args) -> Looked {
 }
 
 fn remove(host: &Host, args: &Args) -> Looked {
-    let (program, group, path) =
-        (command(host, args, "remove")?, Group::read(host, args)?, absolute(host, args, "path")?);
+    let program = command(host, args, "remove")?;
+    let group = Group::read(host, args)?;
+    let path = absolute(host, args, "path")?;
     let subject = format!("Alternative {path} for {}", group.name);
     // One whose file is gone is no longer shown, though the name may still lead to it.
     if !group.has(&path) && current(host, &group.name).as_ref() != Some(&path) {
@@ -117,7 +119,9 @@ fn remove(host: &Host, args: &Args) -> Looked {
 }
 
 fn set(host: &Host, args: &Args) -> Looked {
-    let (program, name, path) = (command(host, args, "set")?, name(args)?, absolute(host, args, "path")?);
+    let program = command(host, args, "set")?;
+    let name = name(args)?;
+    let path = absolute(host, args, "path")?;
     if current(host, &name).as_ref() == Some(&path) {
         return Found::as_wanted(format!("Alternative for {name} already set to {path}"));
     }
@@ -126,7 +130,8 @@ fn set(host: &Host, args: &Args) -> Looked {
 }
 
 fn auto(host: &Host, args: &Args) -> Looked {
-    let (program, group) = (command(host, args, "auto")?, Group::read(host, args)?);
+    let program = command(host, args, "auto")?;
+    let group = Group::read(host, args)?;
     let Some(status) = group.shown.lines().next() else { return group.missing() };
     if status.ends_with(" auto mode") || status.ends_with(" is auto.") {
         return Found::as_wanted(format!("{} already in auto mode", group.name));

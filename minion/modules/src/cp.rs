@@ -27,7 +27,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 fn get_file(host: &HostMut, args: &Args) -> Outcomes {
-    let (url, dest) = (path_argument(host, args, "path")?, destination(host, args)?);
+    let url = path_argument(host, args, "path")?;
+    let dest = destination(host, args)?;
     let Some(origin) = origin(host, args, &url)? else { return nothing("") };
     host.check_parents(&dest)?;
     let is_dir = dest.ends_with('/') || host.is_dir(&dest);
@@ -108,7 +109,8 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
         place.open(OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?.write_all(&chunk)
     })?;
     let Some(wanted) = args.text("sha256")? else { return Ok(json!({}).into()) };
-    let (found, mut content) = (sha256(host.open_existing(&partial)?), host.open_existing(&partial)?);
+    let found = sha256(host.open_existing(&partial)?);
+    let mut content = host.open_existing(&partial)?;
     host.remove(&partial)?;
     if found.ok() != Some(wanted) {
         return Err(cannot("write", &dest)("parts of it are missing; copy it again"));
@@ -122,10 +124,12 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
 fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
     let (saltenv, dir) = in_tree(url, args)?;
     let Some(entries) = host.tree().list(saltenv, dir)? else { return nothing(json!([])) };
-    let (included, excluded) = (Patterns::read(args, "include_pat")?, Patterns::read(args, "exclude_pat")?);
+    let included = Patterns::read(args, "include_pat")?;
+    let excluded = Patterns::read(args, "exclude_pat")?;
     let mut copied = Vec::new();
     for entry in entries {
-        let (path, dest) = (Path::new(dir).join(&entry.path).display().to_string(), dest.join(&entry.path));
+        let path = Path::new(dir).join(&entry.path).display().to_string();
+        let dest = dest.join(&entry.path);
         if entry.is_dir && args.flag("include_empty", true)? {
             host.create_dirs(&dest)?;
         }

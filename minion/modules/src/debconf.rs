@@ -15,13 +15,15 @@ pub(crate) const STATES: &[State] = &[State::new(
 struct Selections(String);
 
 fn set(host: &Host, args: &Args) -> Looked {
-    let (package, data) = (args.word("name", "._-+:")?, args.mapping("data")?);
+    let package = args.word("name", "._-+:")?;
+    let data = args.mapping("data")?;
     let answers = data.iter().map(|(question, given)| answer(question, given)).collect::<Result<Vec<_>, _>>()?;
     if !host.has_tool("debconf-get-selections") {
         return Found::lacking("The package debconf-utils is not installed".into());
     }
     let current = host.cached(|| host.output(&host.tool("debconf-get-selections")).map(Selections))?;
-    let (mut changes, mut input) = (Map::new(), String::new());
+    let mut changes = Map::new();
+    let mut input = String::new();
     for [question, kind, value] in answers {
         // The package's own template decides about the type.
         let start = format!("{package}\t{question}\t");

@@ -22,7 +22,8 @@ pub(crate) const STATES: &[State] = &[
 ];
 
 fn installed(host: &Host, args: &Args) -> Looked {
-    let (name, gem) = (args.word("name", "._-")?, gem(host, args)?);
+    let name = args.word("name", "._-")?;
+    let gem = gem(host, args)?;
     let documents = args.flag("rdoc", false)? && args.flag("ri", false)?;
     let install = gem
         .clone()
@@ -39,7 +40,8 @@ fn installed(host: &Host, args: &Args) -> Looked {
 }
 
 fn removed(host: &Host, args: &Args) -> Looked {
-    let (name, gem) = (args.word("name", "._-")?, gem(host, args)?);
+    let name = args.word("name", "._-")?;
+    let gem = gem(host, args)?;
     let uninstall = gem.clone().args(["uninstall", &name, "--all", "--executables"]);
     if !is_installed(host, args, gem, &name)? {
         return Found::as_wanted("Gem is not installed.");
@@ -55,7 +57,8 @@ fn is_installed(host: &Host, args: &Args, gem: Program, name: &str) -> Result<bo
 
 /// `gem_bin`, else the `gem` of RVM, of rbenv, of the host.
 fn gem(host: &Host, args: &Args) -> Result<Program, FunctionError> {
-    let (user, ruby) = (args.filled_line("user")?, args.filled_line("ruby")?);
+    let user = args.filled_line("user")?;
+    let ruby = args.filled_line("ruby")?;
     let home = user.as_ref().and_then(|user| host.home(user));
     let rvms = home.iter().map(|home| format!("{home}/.rvm/bin/rvm")).chain(["/usr/local/rvm/bin/rvm".into()]);
     let rbenv = match (host.tree().option("rbenv.root")?, &home) {

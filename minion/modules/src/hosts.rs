@@ -69,8 +69,11 @@ fn parse(text: &str) -> Vec<Entry> {
 }
 
 fn look(host: &Host, args: &Args, present: bool) -> Looked {
-    let (name, addresses, comment) = (args.word("name", "._-")?, args.texts("ip")?, args.filled_line("comment")?);
-    let (mut entries, cleans) = (parse(&host.read_config(FILE)?), args.flag("clean", false)?);
+    let name = args.word("name", "._-")?;
+    let addresses = args.texts("ip")?;
+    let comment = args.filled_line("comment")?;
+    let mut entries = parse(&host.read_config(FILE)?);
+    let cleans = args.flag("clean", false)?;
     for address in &addresses {
         check_address("ip", address)?;
         entry(&mut entries, address);
@@ -107,11 +110,13 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
 
 /// Unlike the other two, it leaves the lines of other addresses as they are.
 fn only(host: &Host, args: &Args) -> Looked {
-    let (address, text) = (args.required_text("name")?, host.read_config(FILE)?);
+    let address = args.required_text("name")?;
+    let text = host.read_config(FILE)?;
     check_address("name", &address)?;
     let given = args.texts("hostnames")?.join(" ");
     let names = given.split_whitespace().map(|name| word("a host name", name, "._-")).collect::<Result<Vec<_>, _>>()?;
-    let (old, new) = (entry(&mut parse(&text), &address).names.join(" "), names.join(" "));
+    let old = entry(&mut parse(&text), &address).names.join(" ");
+    let new = names.join(" ");
     if old == new {
         return Found::as_wanted(format!("IP address {address} already set to \"{new}\""));
     }

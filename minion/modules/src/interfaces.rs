@@ -31,7 +31,8 @@ pub fn interfaces() -> Vec<Interface> {
                 data.ip_networks().iter().map(|network| (network.addr, network.prefix)).collect();
             addresses.sort();
             let name = name.to_string_lossy().into_owned();
-            let (up, hardware_address) = (is_up(&name), data.mac_address().to_string());
+            let up = is_up(&name);
+            let hardware_address = data.mac_address().to_string();
             Interface { name, hardware_address, up, addresses }
         })
         .collect();

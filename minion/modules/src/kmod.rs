@@ -24,7 +24,8 @@ pub(crate) const STATES: &[State] = &[
 fn look(host: &Host, args: &Args, present: bool) -> Looked {
     let names = args.texts(if args.get("mods").is_some() { "mods" } else { "name" })?;
     let file = Path::new(if host.has_systemd() { "/etc/modules-load.d/salt_managed.conf" } else { "/etc/modules" });
-    let (loaded, old) = (host.read_config("/proc/modules")?, host.read_config(file)?);
+    let loaded = host.read_config("/proc/modules")?;
+    let old = host.read_config(file)?;
     let (mut new, mut changed, mut programs) = (old.clone(), Vec::new(), Vec::new());
     for name in &names {
         let name = word("a module", name, "_-")?;

@@ -56,7 +56,8 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
         let localedef = host.tool("localedef").args(["-i", source, "-f", charmap.unwrap_or(codeset), locale]);
         return host.run(&localedef)?.checked().map(drop);
     }
-    let (supported, selection) = (host.read_config(SUPPORTED)?, host.read_config(SELECTION)?);
+    let supported = host.read_config(SUPPORTED)?;
+    let selection = host.read_config(SELECTION)?;
     let Some(entry) = supported.lines().find(|entry| normal(entry) == normal(name)) else {
         return Err(FunctionError::Failed(format!("There is no locale {name}: choose one from {SUPPORTED}")));
     };
@@ -76,7 +77,8 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
 fn system(host: &Host, args: &Args) -> Looked {
     let name = args.word("name", "_.@-")?;
     let path = if host.grain("os_family") == Some("Debian") { "/etc/default/locale" } else { "/etc/locale.conf" };
-    let (text, setting) = (host.read_config(path)?, format!("LANG={name}"));
+    let text = host.read_config(path)?;
+    let setting = format!("LANG={name}");
     let settings = text.lines().filter(|line| line.starts_with('L')).map(|line| line.replace(['"', '\''], ""));
     let (current, others): (Vec<String>, Vec<String>) = settings.partition(|line| line.starts_with("LANG="));
     if current.last() == Some(&setting) {

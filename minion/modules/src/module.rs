@@ -96,7 +96,9 @@ fn look(_: &Host, args: &Args) -> Looked {
 }
 
 fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
-    let (mut failures, mut successes, mut changes) = (Vec::new(), Vec::new(), Map::new());
+    let mut failures = Vec::new();
+    let mut successes = Vec::new();
+    let mut changes = Map::new();
     for (key, call) in calls {
         match run(host, &call) {
             Ok(value) if succeeded(&value) => {

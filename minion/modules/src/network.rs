@@ -19,7 +19,8 @@ fn describe(interface: &Interface) -> Value {
     let mut entry = Map::new();
     entry.insert("up".into(), json!(interface.up));
     entry.insert("hwaddr".into(), json!(interface.hardware_address));
-    let (mut inet, mut inet6) = (Vec::new(), Vec::new());
+    let mut inet = Vec::new();
+    let mut inet6 = Vec::new();
     for (address, prefix) in &interface.addresses {
         match address {
             IpAddr::V4(v4) => {

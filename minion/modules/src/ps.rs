@@ -78,7 +78,8 @@ fn command(process: &Process) -> Vec<String> {
 
 /// The kernel keeps 15 bytes of a name; the command may have the rest.
 fn name(process: &Process) -> String {
-    let (kept, command) = (process.name().to_string_lossy(), command(process));
+    let kept = process.name().to_string_lossy();
+    let command = command(process);
     let program = command.first().and_then(|path| path.rsplit('/').next());
     program.filter(|program| kept.len() >= 15 && program.starts_with(&*kept)).unwrap_or(&kept).into()
 }
@@ -92,7 +93,9 @@ fn status(process: &Process) -> String {
 }
 
 fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
-    let (pattern, owner, full) = (args.required_text("pattern")?, args.text("user")?, args.flag("full", false)?);
+    let pattern = args.required_text("pattern")?;
+    let owner = args.text("user")?;
+    let full = args.flag("full", false)?;
     if pattern.is_empty() {
         return Err(ArgumentError("an empty pattern fits every process: name one".into()).into());
     }
@@ -112,7 +115,8 @@ fn pgrep(host: &Host, args: &Args) -> Outcomes {
 }
 
 fn pkill(host: &HostMut, args: &Args) -> Outcomes {
-    let (signal, mut killed) = (signal(args)?, Vec::new());
+    let signal = signal(args)?;
+    let mut killed = Vec::new();
     let system = processes()?;
     let callers = std::iter::successors(sysinfo::get_current_pid().ok(), |pid| system.process(*pid)?.parent());
     let callers: Vec<u32> = callers.map(sysinfo::Pid::as_u32).take(system.processes().len()).collect();
@@ -141,7 +145,9 @@ fn kill(pid: u32, signal: Signal) -> Result<bool, FunctionError> {
 }
 
 fn proc_info(host: &Host, args: &Args) -> Outcomes {
-    let (pid, attributes, system) = (pid(args)?, args.items("attrs")?, processes()?);
+    let pid = pid(args)?;
+    let attributes = args.items("attrs")?;
+    let system = processes()?;
     let gone = || FunctionError::Failed(format!("There is no process {pid}: ps.get_pid_list names those that run"));
     let process = system.process(sysinfo::Pid::from_u32(pid)).ok_or_else(gone)?;
     let info = json!({
@@ -157,7 +163,8 @@ fn proc_info(host: &Host, args: &Args) -> Outcomes {
 }
 
 fn top(host: &Host, args: &Args) -> Outcomes {
-    let (count, before) = (args.integer("num_processes")?.unwrap_or(5), processes()?);
+    let count = args.integer("num_processes")?.unwrap_or(5);
+    let before = processes()?;
     host.sleep(args.seconds("interval")?.unwrap_or(Duration::from_secs(3)))?;
     let after = processes()?;
     let mut busiest: Vec<&Process> = after.processes().values().collect();
@@ -219,7 +226,8 @@ fn boot_time(host: &Host, args: &Args) -> Outcomes {
 
 fn network_io_counters(_: &Host, args: &Args) -> Outcomes {
     use sysinfo::NetworkData as Data;
-    let (networks, only) = (Networks::new_with_refreshed_list().map_err(unreadable)?, args.text("interface")?);
+    let networks = Networks::new_with_refreshed_list().map_err(unreadable)?;
+    let only = args.text("interface")?;
     let chosen: Vec<_> =
         networks.iter().filter(|(name, _)| only.as_ref().is_none_or(|only| *name == only.as_str())).collect();
     let sum = |counter: fn(&Data) -> u64| chosen.iter().map(|(_, data)| counter(data)).sum::<u64>();

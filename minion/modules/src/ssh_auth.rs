@@ -113,7 +113,8 @@ impl Key {
 
 /// Splits at the first white space outside of double quotes, as sshd does.
 fn first_field(text: &str) -> (&str, &str) {
-    let (mut is_quoted, mut previous) = (false, ' ');
+    let mut is_quoted = false;
+    let mut previous = ' ';
     for (at, letter) in text.char_indices() {
         is_quoted ^= letter == '"' && previous != '\\';
         if !is_quoted && matches!(letter, ' ' | '\t') {

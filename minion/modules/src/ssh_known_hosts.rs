@@ -56,7 +56,8 @@ impl Key {
     /// In Salt's hexadecimal notation or in that of OpenSSH. The length tells the hash.
     fn has(&self, fingerprint: &str) -> bool {
         let Ok(bytes) = BASE64_STANDARD.decode(&self.key) else { return false };
-        let (sha256, digits) = (Sha256::digest(&bytes), fingerprint.replace(':', "").to_lowercase());
+        let sha256 = Sha256::digest(&bytes);
+        let digits = fingerprint.replace(':', "").to_lowercase();
         fingerprint.trim_start_matches("SHA256:") == BASE64_STANDARD_NO_PAD.encode(sha256)
             || [hex::encode(sha256), hex::encode(md5::Md5::digest(&bytes))].contains(&digits)
     }
@@ -79,12 +80,13 @@ struct KnownHosts {
 
 impl KnownHosts {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let (name, user) = (args.word("name", "._-:[]")?.to_lowercase(), args.filled_line("user")?);
+        let name = args.word("name", "._-:[]")?.to_lowercase();
+        let user = args.filled_line("user")?;
         let port = args.integer::<u16>("port")?.filter(|port| *port != 22);
         let hostname = port.map_or_else(|| name.clone(), |port| format!("[{name}]:{port}"));
         let default = if user.is_some() { ".ssh/known_hosts" } else { "/etc/ssh/ssh_known_hosts" };
-        let (config, home) =
-            (args.filled_line("config")?.unwrap_or(default.into()), user.as_ref().and_then(|user| host.home(user)));
+        let config = args.filled_line("config")?.unwrap_or(default.into());
+        let home = user.as_ref().and_then(|user| host.home(user));
         let path = Path::new(home.as_deref().unwrap_or_default()).join(&config);
         host.check_parents(&path)?;
         let text = match &user {
@@ -156,8 +158,10 @@ impl KnownHosts {
 }
 
 fn present(host: &Host, args: &Args) -> Looked {
-    let (file, hashes) = (KnownHosts::read(host, args)?, args.flag("hash_known_hosts", true)?);
-    let (stored, KnownHosts { hostname, config, .. }) = (file.keys(), &file);
+    let file = KnownHosts::read(host, args)?;
+    let hashes = args.flag("hash_known_hosts", true)?;
+    let stored = file.keys();
+    let KnownHosts { hostname, config, .. } = &file;
     let wanted = match (args.filled_line("key")?, args.filled_line("fingerprint")?) {
         (Some(_), _) => Ok(vec![Key { enc: args.word("enc", "-@.")?, key: args.word("key", "+/=")? }]),
         (None, Some(fingerprint)) if stored.iter().any(|key| key.has(&fingerprint)) => Ok(Vec::new()),
@@ -196,7 +200,8 @@ fn scan(host: &Host, hostname: &str, fingerprint: Option<&str>, args: &Args) -> 
 
 fn absent(host: &Host, args: &Args) -> Looked {
     let file = KnownHosts::read(host, args)?;
-    let (stored, KnownHosts { hostname, config, .. }) = (file.keys(), &file);
+    let stored = file.keys();
+    let KnownHosts { hostname, config, .. } = &file;
     if stored.is_empty() {
         return Found::as_wanted("Host is already absent");
     }

@@ -38,7 +38,8 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
             // Pseudo file systems have no blocks.
             Ok(found) if found.f_blocks == 0 && named.is_empty() => {}
             Ok(found) => {
-                let (available, total) = (found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize);
+                let available = found.f_bavail * found.f_frsize;
+                let total = found.f_blocks * found.f_frsize;
                 usage.insert(path, json!({"available": available, "total": total}));
             }
             // A mount that this user may not look at is left out of the overview, and named when it was asked for.

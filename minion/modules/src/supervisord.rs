@@ -64,7 +64,8 @@ impl Service {
 
 fn running(host: &Host, args: &Args) -> Looked {
     let service = Service::read(host, args)?;
-    let (states, subject) = (service.states(host)?, format!("Service {}", service.name));
+    let states = service.states(host)?;
+    let subject = format!("Service {}", service.name);
     let reread = args.flag("update", false)?.then(|| host.output(&service.supervisorctl.clone().arg("reread")));
     let reread = reread.transpose()?.unwrap_or_default();
     let is_outdated = reread.lines().any(|line| line.split(':').next() == Some(service.group()));

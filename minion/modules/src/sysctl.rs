@@ -76,7 +76,8 @@ impl Setting {
 
     /// The text of a file with this setting in it.
     fn kept_in(&self, text: &str) -> String {
-        let (own, mut is_named) = (format!("{} = {}", self.name, self.value), false);
+        let own = format!("{} = {}", self.name, self.value);
+        let mut is_named = false;
         let spellings = [self.name.as_str(), &swap_separators(&self.name)];
         let text = file_of(if text.is_empty() { HEAD } else { text }.lines().map(|line| {
             let value =
@@ -98,7 +99,8 @@ fn present(host: &Host, args: &Args) -> Looked {
     let default = if host.has_systemd() { "/etc/sysctl.d/99-salt.conf" } else { "/etc/sysctl.conf" };
     let config = PathBuf::from(args.filled_line("config")?.unwrap_or(default.into()));
     let old = host.read_config(&config)?;
-    let (new, is_live) = (setting.kept_in(&old), setting.current(host).is_ok_and(|value| setting.is(&value)));
+    let new = setting.kept_in(&old);
+    let is_live = setting.current(host).is_ok_and(|value| setting.is(&value));
     let Setting { name, value, .. } = &setting;
     if is_live && new.lines().eq(old.lines()) {
         return Found::as_wanted(format!("Sysctl value {name} = {value} is already set"));

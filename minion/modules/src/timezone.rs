@@ -60,9 +60,13 @@ pub(crate) fn formatted(time: &Zoned, format: &str) -> Outcomes {
 }
 
 fn system(host: &Host, args: &Args) -> Looked {
-    let (name, utc) = (args.word("name", ZONE_SIGNS)?, args.flag("utc", true)?);
-    let (sets_zone, sets_clock) = (!has_zone(host, &name)?, utc && is_clock_local(host)?);
-    let (mut changes, mut foretold, mut done) = (Map::new(), Vec::new(), Vec::new());
+    let name = args.word("name", ZONE_SIGNS)?;
+    let utc = args.flag("utc", true)?;
+    let sets_zone = !has_zone(host, &name)?;
+    let sets_clock = utc && is_clock_local(host)?;
+    let mut changes = Map::new();
+    let mut foretold = Vec::new();
+    let mut done = Vec::new();
     if sets_zone {
         changes.insert("timezone".into(), json!(name));
         foretold.push(format!("Timezone {name} needs to be set"));

@@ -39,7 +39,8 @@ struct User {
 
 impl User {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let (name, file) = (args.word("name", "._-@+ ")?, absolute(host, args, "htpasswd_file")?);
+        let name = args.word("name", "._-@+ ")?;
+        let file = absolute(host, args, "htpasswd_file")?;
         let text = host.read_text(&file)?.unwrap_or_default();
         let is_known = text.lines().any(|line| line.split(':').next() == Some(&name));
         Ok(Self { name, file, runas: args.filled_line("runas")?, is_known })
@@ -78,7 +79,8 @@ fn overwrite(place: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
 }
 
 fn exists(host: &Host, args: &Args) -> Looked {
-    let (user, switches) = (User::read(host, args)?, format!("-i{}", args.text("options")?.unwrap_or_default()));
+    let user = User::read(host, args)?;
+    let switches = format!("-i{}", args.text("options")?.unwrap_or_default());
     check_options(std::slice::from_ref(&switches), "imBdsp25C0134678", &[])?;
     let password = args.line("password")?.ok_or_else(|| ArgumentError("password is missing".into()));
     if user.is_known && !args.flag("force", false)? {
@@ -89,7 +91,8 @@ fn exists(host: &Host, args: &Args) -> Looked {
     }
     let switches = if host.is_file(&user.file) { switches } else { switches.replacen('i', "ci", 1) };
     let input = password? + "\n";
-    let (subject, verb) = (format!("User '{}'", user.name), format!("written to {}", user.file));
+    let subject = format!("User '{}'", user.name);
+    let verb = format!("written to {}", user.file);
     Found::to_be(&subject, &verb, json!({&user.name: true}), move |host| user.edit(host, &switches, &input))
 }
 
@@ -98,6 +101,7 @@ fn absent(host: &Host, args: &Args) -> Looked {
     if !user.is_known {
         return Found::as_wanted("User already not in file");
     }
-    let (subject, verb) = (format!("User '{}'", user.name), format!("removed from {}", user.file));
+    let subject = format!("User '{}'", user.name);
+    let verb = format!("removed from {}", user.file);
     Found::to_be(&subject, &verb, json!({&user.name: true}), move |host| user.edit(host, "-D", ""))
 }

@@ -54,7 +54,8 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
                     found.extend(in_template(&path, &source, &sls))
                 }
                 Ok(Some((path, source))) => {
-                    let (all, lines) = (in_template(&path, &source, "which include"), include_lines(&source));
+                    let all = in_template(&path, &source, "which include");
+                    let lines = include_lines(&source);
                     found.extend(all.into_iter().filter(|exposure| lines.contains(&(exposure.place.line - 1))));
                 }
                 Ok(None) | Err(_) => {}
@@ -79,7 +80,8 @@ fn in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Exposure> 
 
 fn in_targets(renderer: &Renderer, targets: &Value, place: &dyn Fn(&str) -> Place, found: &mut Vec<Exposure>) {
     for (target, entries) in pairs(targets) {
-        let (target, entries) = (text(&target), items(&entries));
+        let target = text(&target);
+        let entries = items(&entries);
         let kind = top::option(&entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
         if trusts_grains(renderer, &kind, &target, 0) {
             let sls = entries.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");

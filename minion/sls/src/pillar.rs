@@ -90,7 +90,8 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
     renderer.distrust_minion();
     let strategy = strategy(&renderer.minion().options)?;
     let mut files = Files { renderer, strategy, rendered: HashMap::new() };
-    let (mut pillar, mut seen) = (Merged::empty(), HashSet::new());
+    let mut pillar = Merged::empty();
+    let mut seen = HashSet::new();
     let mut selected = top::select_pillar(renderer, only)?;
     for environment in selected.chunk_by_mut(|a, b| a.environment == b.environment) {
         environment.sort_by_key(|wanted| wanted.order);
@@ -154,7 +155,8 @@ impl Files<'_> {
             let missing = missing_sls(&wanted.environment, &wanted.sls, &wanted.place);
             return if wanted.ignore_missing { Ok(Merged::empty()) } else { Err(missing) };
         };
-        let (document, environment) = (Rc::new(document), wanted.environment.clone());
+        let document = Rc::new(document);
+        let environment = wanted.environment.clone();
         let source = Source { environment, via: Vec::new(), document: Rc::clone(&document), below: Vec::new() };
         let own = Merged { data: own_data(&document)?, sources: vec![source] };
         self.rendered.insert(name.clone(), own.clone());
@@ -162,7 +164,8 @@ impl Files<'_> {
             return Ok(own);
         }
         document.check_includes()?;
-        let (mut data, place) = (Merged::empty(), document.place(&["include"]));
+        let mut data = Merged::empty();
+        let place = document.place(&["include"]);
         for include in document.list("include")?.iter().flat_map(items) {
             let (sls, options) = pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
             let sls = resolve_include(&document.path, &text(&sls)).unwrap_or_else(|| text(&sls));

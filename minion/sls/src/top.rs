@@ -122,7 +122,8 @@ pub(crate) fn documents(renderer: &Renderer, environment: &str, path: &str) -> R
     let source = renderer.tree().text(environment, path).map_err(|error| Place::default().refuse(error.to_string()))?;
     let Some(source) = source else { return Ok(Vec::new()) };
     let top = renderer.document(environment, "", path, &source, &Value::UNDEFINED)?;
-    let (includes, place) = (get(&top.data, "include"), top.place(&["include"]));
+    let includes = get(&top.data, "include");
+    let place = top.place(&["include"]);
     let mut documents = vec![top];
     for pattern in includes.iter().flat_map(items) {
         for sls in renderer.expand(environment, &text(&pattern), &place)? {

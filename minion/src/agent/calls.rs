@@ -196,7 +196,8 @@ impl Core {
     /// Calls with returns, as far as the master lets them; what it does not, it is asked for.
     fn next_returns(&mut self, messages: &mut Vec<ToMaster>, subscribed: bool, now: Duration) {
         while self.calls.has(|purpose| matches!(purpose, Purpose::Return(..))) < RETURN_CALLS_MAX {
-            let (delivery, outbox) = (&mut self.delivery, &mut self.outbox);
+            let delivery = &mut self.delivery;
+            let outbox = &mut self.outbox;
             let load = |jid, room| {
                 if !outbox.fits(jid, room) {
                     return Loaded::Large;

@@ -366,7 +366,9 @@ impl Core {
     fn start_inside(&mut self, job: &Job) {
         let mut work = Work::of(job, &self.config.id, self.config.output_bytes_max);
         work.pid = std::process::id();
-        let (token, jid, call) = (CancellationToken::new(), job.jid, work.invocation());
+        let token = CancellationToken::new();
+        let jid = job.jid;
+        let call = work.invocation();
         let function = call.function.clone();
         let future = inside::carry_out(self.loop_handle.clone(), self.context(), call);
         let running = Running { work: Some(work), token: Some(token.clone()), ..Running::default() };

@@ -40,7 +40,10 @@ impl Facts {
         let reported = dir.reported_facts()?;
         let current = Arc::new(grains::merged(&id, &host, &configured, &set));
         let digest = grains::digest(&current);
-        let (confirmed, in_flight, refused, waiters) = (false, false, None, Vec::new());
+        let confirmed = false;
+        let in_flight = false;
+        let refused = None;
+        let waiters = Vec::new();
         Ok(Self {
             labels: Labels::new(),
             dir,

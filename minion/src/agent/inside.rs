@@ -104,7 +104,8 @@ async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunct
 
 /// Runs all configured functions: the values of those that worked, and a line for each that failed.
 async fn evaluate_all(loop_handle: &LoopHandle, context: &Context) -> (Vec<(String, Option<Value>)>, Vec<String>) {
-    let (mut values, mut failures) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut failures = Vec::new();
     for entry in loop_handle.mine_functions.iter() {
         match evaluate(loop_handle, context, entry).await {
             Ok(value) => values.push((entry.name.clone(), Some(value))),
@@ -166,7 +167,8 @@ async fn mine_flush(loop_handle: &LoopHandle) -> Outcomes {
 }
 
 async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
-    let (expression, function) = (args.required_text("tgt")?, args.required_text("fun")?);
+    let expression = args.required_text("tgt")?;
+    let function = args.required_text("fun")?;
     let named = args.text("tgt_type")?;
     let kind = named.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(|| {
         ArgumentError(format!("tgt_type {:?} is none of glob, pcre, list, grain, compound", named.unwrap_or_default()))

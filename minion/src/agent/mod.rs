@@ -132,7 +132,8 @@ impl Agent {
             waiting: core.delivery.len(),
         });
         let loop_handle = core.loop_handle.clone();
-        let (token, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let token = CancellationToken::new();
+        let tasks = TaskTracker::new();
         tasks.spawn(inside(run::run(core, inlets, tell, token.clone(), tasks.clone()).boxed()));
         tasks.close();
         Ok(AgentHandle { status, loop_handle, token, tasks })

@@ -149,7 +149,8 @@ impl Loop {
                 Phase::Attached(connection) => Wake::Connection(connection.next().await),
             }
         };
-        let (work, standby) = (&mut self.core.work, &mut self.standby);
+        let work = &mut self.core.work;
+        let standby = &mut self.standby;
         tokio::select! {
             biased;
             () = token.cancelled() => Wake::Stop,
@@ -178,7 +179,9 @@ impl Loop {
             self.dial(now);
         }
         if let Phase::Attached(connection) = &mut self.phase {
-            let (mut leave, mut useless, mut why) = (None, None, MoveReason::Lost);
+            let mut leave = None;
+            let mut useless = None;
+            let mut why = MoveReason::Lost;
             if connection.vitals.poll_stable(now) {
                 self.core.candidates.handle_stable(&connection.address);
             }
@@ -285,7 +288,8 @@ impl Loop {
                 if let Some(question) = self.core.ask_newest(true, now) {
                     connection.send(question);
                 }
-                let (master, name) = (connection.certificate.master, &connection.certificate.name);
+                let master = connection.certificate.master;
+                let name = &connection.certificate.name;
                 tracing::info!(%master, name, address = %connection.address, "attached");
                 self.phase = Phase::Attached(Box::new(connection));
             }
@@ -351,7 +355,8 @@ impl Loop {
         let Phase::Attached(connection) = std::mem::replace(&mut self.phase, Phase::Away { at: now }) else { return };
         self.subscribed = false;
         let lived = now.saturating_sub(connection.vitals.attached());
-        let (master, address) = (connection.certificate.master, connection.address.clone());
+        let master = connection.certificate.master;
+        let address = connection.address.clone();
         tracing::warn!(%master, %address, reason, lived_ms = lived.as_millis(), "left");
         self.core.frames_refused.handle_current(connection.frames_refused());
         self.core.frames_refused.handle_ended();
@@ -437,7 +442,9 @@ pub(super) fn dialling(core: &mut Core, address: &Address) -> BoxFuture<'static,
         expectation: core.rules.trust.expectation(),
     };
     let ticket = core.candidates.take_ticket(address);
-    let (io, timeout, address) = (core.io.clone(), core.config.dial_timeout, address.clone());
+    let io = core.io.clone();
+    let timeout = core.config.dial_timeout;
+    let address = address.clone();
     let attempt = async move {
         let link = match tokio::time::timeout(timeout, io.transport.dial(&address)).await {
             Ok(link) => link.map_err(Missed::failed)?,

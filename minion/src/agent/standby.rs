@@ -91,7 +91,8 @@ impl Loop {
         if let Standby::Expected { wanted, reason, at, by } = &self.standby
             && now >= *at
         {
-            let (wanted, purpose) = (wanted.clone(), Purpose::Takeover { reason: *reason, by: *by });
+            let wanted = wanted.clone();
+            let purpose = Purpose::Takeover { reason: *reason, by: *by };
             return self.dial_standby(wanted, purpose);
         }
         let Some(primary) = self.ready_primary() else {

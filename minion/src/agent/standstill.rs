@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn what_is_read_after_a_standstill_is_as_old_as_that() {
-        let (mut stood, second) = (Standstill::default(), Duration::from_secs(1));
+        let mut stood = Standstill::default();
+        let second = Duration::from_secs(1);
         assert_eq!(stood.handle_awake(second * 10, second * 11), None, "a busy machine");
         assert_eq!(stood.age_ms(second * 11), 0);
         assert_eq!(stood.handle_awake(second * 10, second * 40), Some(second * 30));

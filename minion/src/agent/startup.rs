@@ -13,7 +13,8 @@ const AGAIN_AFTER: Duration = Duration::from_secs(10);
 impl Core {
     /// What may get a pending key accepted, if anything is configured.
     pub(super) fn enrolment(&self) -> Option<ToMaster> {
-        let (settings, grains) = (&self.config.startup, self.facts.current());
+        let settings = &self.config.startup;
+        let grains = self.facts.current();
         let of_grain = |name: &String| {
             let value = grains.get(name)?;
             Some(Secret::of_grain(name, &value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
@@ -27,7 +28,8 @@ impl Core {
     /// Asks until a master has opened the job, once in the agent's life. The masters need its grains first, for the pillar.
     pub(super) fn ask_for_startup_states(&mut self) {
         let Some(states) = self.config.startup.states.take() else { return };
-        let (handle, call) = (self.loop_handle.clone(), Call::Startup(self.report.number, states));
+        let handle = self.loop_handle.clone();
+        let call = Call::Startup(self.report.number, states);
         let ask = async move {
             while let Ok(Err(cause)) = handle.ask(|reply| Ask::Master(call.clone(), reply)).await {
                 tracing::warn!(cause, "startup_states have to wait");

@@ -180,10 +180,13 @@ mod tests {
             let best = masters.iter().max_by(|one, other| score(one).total_cmp(&score(other)));
             best.expect("some").0.to_owned()
         };
-        let (before, after) = ([("a", 100), ("b", 50)], [("a", 100), ("b", 50), ("c", 150)]);
-        let (mut of_a, mut moved) = (0, 0);
+        let before = [("a", 100), ("b", 50)];
+        let after = [("a", 100), ("b", 50), ("c", 150)];
+        let mut of_a = 0;
+        let mut moved = 0;
         for minion in 0..3000 {
-            let (was, is) = (own(minion, &before), own(minion, &after));
+            let was = own(minion, &before);
+            let is = own(minion, &after);
             of_a += u32::from(was == "a");
             moved += u32::from(was != is);
             assert!(was == is || is == "c", "only the new master takes minions");

@@ -45,7 +45,9 @@ fn keepalive(next_ms: u64, quorum: bool) -> Keepalive {
 
 fn record(id: u64, host: &str, region: &str, zone: &str) -> MasterRecord {
     let identity = Identity::from_seed([u8::try_from(id).expect("small"); 32]);
-    let (master, name, public_key) = (MasterId(id), host.to_owned(), identity.public_key());
+    let master = MasterId(id);
+    let name = host.to_owned();
+    let public_key = identity.public_key();
     let cluster = ClusterId::from_bytes([7; 16]);
     let certificate = Certificate { cluster, master, name: name.clone(), public_key, generation: 1 };
     let at = |port| Address::new(host, port);
@@ -141,7 +143,8 @@ fn where_labels_say_nothing_the_shortest_round_trip_does() {
     assert!(!standby(&candidates, 2, 1).expect("another").1, "no master is better than the nearest");
     // What is 5 ms better is noise: this minion's own order decides, and the better one stays the better one.
     measure(&mut candidates, 3, 25);
-    let (one, other) = (standby(&candidates, 2, 1), standby(&candidates, 3, 1));
+    let one = standby(&candidates, 2, 1);
+    let other = standby(&candidates, 3, 1);
     assert!(one.expect("another").1 != other.expect("another").1, "{one:?} {other:?}");
     // One slow answer is no distance.
     candidates.handle_round_trip(MasterId(2), Duration::from_millis(900), seconds(1));
@@ -158,7 +161,8 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
         candidates
     });
     let mut candidates = fleet.into_iter().find(|own| standby(own, 1, 0) == Some((2, true))).expect("every second one");
-    let (near, busy) = (Duration::from_millis(1), Duration::from_millis(90));
+    let near = Duration::from_millis(1);
+    let busy = Duration::from_millis(90);
     (0..8).for_each(|at| candidates.handle_round_trip(MasterId(1), near, seconds(at)));
     (8..10).for_each(|at| candidates.handle_round_trip(MasterId(2), busy, seconds(at)));
     assert_eq!(standby(&candidates, 1, 10), Some((2, true)), "too few answers to tell");
@@ -172,7 +176,8 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
 fn no_minion_is_sent_back_and_forth() {
     for number in 0..200 {
         let candidates = at_home(&format!("web-{number}"));
-        let (mut primary, mut moves) = (1 + number % 5, 0);
+        let mut primary = 1 + number % 5;
+        let mut moves = 0;
         while let Some((next, true)) = standby(&candidates, primary, 1) {
             (primary, moves) = (next, moves + 1);
             assert!(moves <= 5, "web-{number} goes in circles");

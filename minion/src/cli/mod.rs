@@ -247,7 +247,9 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
     };
     let dir = Directory::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
     let executor = Arc::new(Supervised::new("/proc/self/exe", dir));
-    let (id, masters, data_dir) = (config.id.clone(), config.masters.clone(), config.data_dir.clone());
+    let id = config.id.clone();
+    let masters = config.masters.clone();
+    let data_dir = config.data_dir.clone();
     let agent = Agent::start(config, io, executor).map_err(MinionCliError::config)?;
     tracing::info!(%id, fingerprint = %agent.status().fingerprint, ?masters, "saltern-minion {}", env!("CARGO_PKG_VERSION"));
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {

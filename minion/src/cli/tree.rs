@@ -87,7 +87,8 @@ impl TreeArgs {
             return Err(MinionCliError::config("--here would change a host whose minion has `shadow: true`: leave it out"));
         }
         let reader = Engine::new(context.clone(), settings.clone(), scratch.into());
-        let (files, mut cases) = (reader.test_files(BASE).map_err(MinionCliError::other)?, Vec::new());
+        let files = reader.test_files(BASE).map_err(MinionCliError::other)?;
+        let mut cases = Vec::new();
         for sls in self.sls.iter().filter(|sls| !files.iter().any(|path| sls_of(path) == **sls)) {
             cases.push(case(sls, "has a test file", Err("no *.test.yaml stands beside this SLS".into())));
         }

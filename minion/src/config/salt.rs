@@ -14,7 +14,8 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
             Ok(value)
         }
     };
-    let (seconds, mib) = (keys.salt_bridge_timeout_seconds, keys.salt_bridge_memory_mib);
+    let seconds = keys.salt_bridge_timeout_seconds;
+    let mib = keys.salt_bridge_memory_mib;
     Ok(SaltSettings {
         bridge: keys.salt_bridge.unwrap_or(false),
         process: saltern_bridge::Settings {

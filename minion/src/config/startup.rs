@@ -19,7 +19,8 @@ impl StartupSettings {
     /// The error is a key and what is wrong with it.
     pub(super) fn of(keys: &MinionKeys) -> Result<Self, (&'static str, String)> {
         let list = |list: &Option<OneOrMany>| list.as_ref().map(OneOrMany::texts).unwrap_or_default();
-        let (autosign_grains, names) = (list(&keys.autosign_grains), list(&keys.sls_list));
+        let autosign_grains = list(&keys.autosign_grains);
+        let names = list(&keys.sls_list);
         if autosign_grains.len() >= PROOFS_MAX {
             return Err(("autosign_grains", format!("name fewer than {PROOFS_MAX} grains")));
         }

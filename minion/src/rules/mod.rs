@@ -200,7 +200,8 @@ impl Rules {
             }
             None => {}
         }
-        let (opened, expires) = (job.opened, job.expires());
+        let opened = job.opened;
+        let expires = job.expires();
         if let Some(reason) = &room.refuse.clone().or_else(|| policy::shadow_refusal(&self.salt, &job.invocation())) {
             let entry = Entry::Refused { jid, expires, reason: reason.clone() };
             self.ledger.apply(&entry);

@@ -74,9 +74,11 @@ impl KnownSecrets {
         let Some(key) = self.key() else { return Ok(()) };
         let lock = File::create(self.dir.root().join(LOCK_FILE))?;
         lock.lock()?;
-        let (before, all) = (self.read(), Secrets::default());
+        let before = self.read();
+        let all = Secrets::default();
         all.hide(before.iter().cloned().chain(self.hidden()));
-        let (mut texts, mut bytes) = (all.hidden(), 0);
+        let mut texts = all.hidden();
+        let mut bytes = 0;
         // A run beside this call may have been given more.
         self.hide(texts.iter().cloned());
         let last_too_many = texts.iter().rposition(|text| {

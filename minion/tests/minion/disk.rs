@@ -95,12 +95,14 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
     ] {
         let mut cluster = Cluster::new(&[1]);
         let master = cluster.master(1).await;
-        let (root, disk) = (tempfile::tempdir().expect("a directory"), Moody::default());
+        let root = tempfile::tempdir().expect("a directory");
+        let disk = Moody::default();
         let config = cluster.config(root.path(), &[1]);
         let minion = cluster.minion_on(config.clone(), Arc::new(disk.clone()));
         ready(&minion).await;
         disk.refuse("journal", kind);
-        let (refused, ping) = (cluster.job("test.sleep", vec![json!(0)]), cluster.job("test.ping", vec![]));
+        let refused = cluster.job("test.sleep", vec![json!(0)]);
+        let ping = cluster.job("test.ping", vec![]);
         for job in [&refused, &ping, &refused] {
             master.offer(job, &master.identity);
         }
@@ -131,7 +133,8 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
 async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_restart() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let (root, disk) = (tempfile::tempdir().expect("a directory"), Moody::default());
+    let root = tempfile::tempdir().expect("a directory");
+    let disk = Moody::default();
     let minion = cluster.minion_on(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
     ready(&minion).await;
     disk.refuse("outbox", ErrorKind::StorageFull);
@@ -161,7 +164,8 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
 async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let (root, disk) = (tempfile::tempdir().expect("a directory"), Moody::default());
+    let root = tempfile::tempdir().expect("a directory");
+    let disk = Moody::default();
     let minion = cluster.minion_on(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
     ready(&minion).await;
     let job = cluster.job("test.sleep", vec![json!(5)]);

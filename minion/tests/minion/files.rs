@@ -29,7 +29,8 @@ pub struct Master {
 
 impl Master {
     pub fn of(files: &[(&str, &[u8])], fault: Fault) -> Arc<Self> {
-        let (mut objects, mut dir) = (Vec::new(), Tree::default());
+        let mut objects = Vec::new();
+        let mut dir = Tree::default();
         let mut add = |name, object: Object| {
             objects.push((name, object.clone()));
             object.id().expect("an id")
@@ -127,7 +128,8 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
 
 #[test]
 fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
-    let (dir, content) = (tempfile::tempdir().expect("a directory"), large());
+    let dir = tempfile::tempdir().expect("a directory");
+    let content = large();
     let breaks =
         Master::of(&[("a", &content)], |read, _| if read.offset < 1 << 20 { Ok(()) } else { Err("gone".into()) });
     assert!(breaks.remote(dir.path(), u64::MAX).read("base", "a").is_err());
@@ -141,7 +143,8 @@ fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
 
 #[test]
 fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
-    let (dir, content) = (tempfile::tempdir().expect("a directory"), large());
+    let dir = tempfile::tempdir().expect("a directory");
+    let content = large();
     let master = Master::of(&[("a", &content), ("b", b"small")], SOUND);
     master.remote(dir.path(), u64::MAX).file("base", "b").expect("fetched");
     // It adds nothing itself.

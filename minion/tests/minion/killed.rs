@@ -91,7 +91,8 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     let root = tempfile::tempdir().expect("a directory");
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
-    let (marks, gate) = (root.path().join("marks"), root.path().join("gate"));
+    let marks = root.path().join("marks");
+    let gate = root.path().join("gate");
     let command =
         format!("echo start >> {}; while [ ! -e {} ]; do sleep 0.02; done; echo end", marks.display(), gate.display());
     let survives = cluster.job("cmd.run", vec![json!(command)]);

@@ -79,7 +79,9 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
 
 #[test]
 fn a_run_that_lacks_something_does_not_start_and_says_where() {
-    let (absent, broken, key) = ("salt://absent not found", "broken.jinja:2", "Pillar nokey does not exist");
+    let absent = "salt://absent not found";
+    let broken = "broken.jinja:2";
+    let key = "Pillar nokey does not exist";
     let cases = [
         ("file.managed: [source: 'salt://absent', replace: True]", absent),
         ("file.managed: [source: ['salt://absent': null]]", absent),

@@ -9,7 +9,8 @@ use saltern_wire::session::{KeyStatus, ToMinion};
 async fn a_starting_minion_stays_with_a_master_that_offers_hundreds_of_jobs() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    let (first, last) = (cluster.job("test.ping", vec![]), cluster.job("test.ping", vec![]));
+    let first = cluster.job("test.ping", vec![]);
+    let last = cluster.job("test.ping", vec![]);
     let offer = |job| ToMinion::Offer(Offer { job: Signed::new(job, &master.identity), remaining_ms: 60_000 });
     let accepted = ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: ORDINAL });
     cluster.truth().before_proof = [vec![accepted], vec![offer(&first); 300], vec![offer(&last)]].concat();

@@ -46,7 +46,8 @@ async fn a_killed_master_is_replaced_by_the_second_session_at_once_with_a_job_in
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let before = ready(&minion).await;
-    let (primary, standby) = (primary_of(&before), standby_of(&before));
+    let primary = primary_of(&before);
+    let standby = standby_of(&before);
     let job = cluster.job("test.sleep", vec![json!(3)]);
     of(&masters, primary).offer(&job, &masters[0].identity);
     cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
@@ -77,7 +78,8 @@ async fn a_frozen_master_is_left_sooner_with_a_second_session_and_at_once_when_o
         let dir = tempfile::tempdir().expect("a directory");
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
         let before = ready(&minion).await;
-        let (primary, standby) = (primary_of(&before), standby_of(&before));
+        let primary = primary_of(&before);
+        let standby = standby_of(&before);
         let clock = cluster.io().clock;
         let frozen = clock.monotonic();
         cluster.network.freeze(&format!("m{primary}"));
@@ -99,7 +101,8 @@ async fn a_master_that_is_called_dead_and_answers_is_kept() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let before = ready(&minion).await;
-    let (primary, standby) = (primary_of(&before), standby_of(&before));
+    let primary = primary_of(&before);
+    let standby = standby_of(&before);
     for peer in [primary, standby, MasterId(9)] {
         of(&masters, standby).tell_standbys(ToMinion::Promote { peer, slot_ms: 0 });
     }
@@ -115,11 +118,13 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let before = ready(&minion).await;
-    let (primary, standby) = (primary_of(&before), standby_of(&before));
+    let primary = primary_of(&before);
+    let standby = standby_of(&before);
     let third = MasterId(6 - primary.0 - standby.0);
     let follow = minion.watch();
     let gaps = tokio::spawn(async move {
-        let (mut follow, mut gaps) = (follow, 0);
+        let mut follow = follow;
+        let mut gaps = 0;
         while follow.changed().await.is_ok() {
             let status = follow.borrow_and_update().clone();
             gaps += u32::from(status.attached.is_none() || !status.subscribed);
@@ -148,7 +153,8 @@ async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let before = ready(&minion).await;
-    let (primary, standby) = (primary_of(&before), standby_of(&before));
+    let primary = primary_of(&before);
+    let standby = standby_of(&before);
     let third = MasterId(6 - primary.0 - standby.0);
     cluster.truth().lame.insert(third, Lame::NoGrant);
     of(&masters, primary).tell(ToMinion::Move { to: Some(third), reason: MoveReason::Asked, within_ms: 3_000 });
@@ -168,7 +174,8 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
         let dir = tempfile::tempdir().expect("a directory");
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
         let before = ready(&minion).await;
-        let (primary, standby) = (primary_of(&before), standby_of(&before));
+        let primary = primary_of(&before);
+        let standby = standby_of(&before);
         let third = MasterId(6 - primary.0 - standby.0);
         let ticket = Some(Ticket { number: 7, secret: [7; 16] });
         // Who gave up and is asked again finds the same queue.
@@ -210,7 +217,8 @@ async fn a_draining_master_is_left_for_the_second_session() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let before = ready(&minion).await;
-    let (primary, standby) = (primary_of(&before), standby_of(&before));
+    let primary = primary_of(&before);
+    let standby = standby_of(&before);
     of(&masters, primary).tell(ToMinion::Move { to: None, reason: MoveReason::Drain, within_ms: 10_000 });
     attached_to(&minion, standby).await;
     minion.stop().await;

@@ -188,7 +188,8 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
     for (agent_lives, clean_env) in [(true, false), (true, true), (false, false)] {
         let root = tempfile::tempdir().expect("a directory");
         let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
-        let (children, beats) = (root.path().join("children"), root.path().join("beats"));
+        let children = root.path().join("children");
+        let beats = root.path().join("beats");
         let script = format!(
             "(while :; do echo beat >> {beats}; sleep 0.05; done) & echo $! $$ > {children}.new; mv {children}.new {children}; wait",
             beats = beats.display(),

@@ -138,7 +138,9 @@ impl Act {
         });
         for struck in futures::future::join_all(strikes).await {
             let (name, before) = struck?;
-            let (watcher, gone, step) = (self.watcher.clone(), self.gone.clone(), step.clone());
+            let watcher = self.watcher.clone();
+            let gone = self.gone.clone();
+            let step = step.clone();
             lasting.spawn(async move {
                 tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
                 let to_ms = is_back(&watcher, &name, (step.kind == ActionKind::Crash).then_some(before)).await;
@@ -148,7 +150,8 @@ impl Act {
                     None => format!("{name} is not back {} s later", BACK_WITHIN.as_secs()),
                 };
                 watcher.say(back).await;
-                let (kind, masters) = (step.kind.name().to_owned(), vec![name]);
+                let kind = step.kind.name().to_owned();
+                let masters = vec![name];
                 watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words: step.description }).await;
             });
         }
@@ -169,7 +172,9 @@ impl Act {
         for struck in futures::future::join_all(strikes).await {
             drop(struck?);
         }
-        let (watcher, gone, step) = (self.watcher.clone(), self.gone.clone(), step.clone());
+        let watcher = self.watcher.clone();
+        let gone = self.gone.clone();
+        let step = step.clone();
         lasting.spawn(async move {
             let patience = Duration::from_millis(step.for_ms) + SETTLE_WITHIN;
             tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
@@ -191,7 +196,9 @@ impl Act {
                 gone.give_back(&step.masters);
             }
             watcher.say(format!("over: {}", step.description)).await;
-            let (kind, masters, words) = (step.kind.name().to_owned(), step.masters.clone(), step.description.clone());
+            let kind = step.kind.name().to_owned();
+            let masters = step.masters.clone();
+            let words = step.description.clone();
             watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
         });
         Ok(())
@@ -205,7 +212,8 @@ impl Act {
             self.watcher.clients.ask(name, &self.request(fault, 1)).await?;
             let to_ms = is_back(&self.watcher, name, Some(before)).await;
             self.gone.give_back(std::slice::from_ref(name));
-            let (kind, masters) = ("restart".to_owned(), vec![name.clone()]);
+            let kind = "restart".to_owned();
+            let masters = vec![name.clone()];
             let words = format!("{name} was restarted in order");
             self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() }).await;
             if to_ms.is_none() {
@@ -238,12 +246,16 @@ impl Act {
 
     /// A fault whose end is not known yet.
     async fn begins(&self, from_ms: u64, step: &Step) {
-        let (kind, masters, words) = (step.kind.name().to_owned(), step.masters.clone(), step.description.clone());
+        let kind = step.kind.name().to_owned();
+        let masters = step.masters.clone();
+        let words = step.description.clone();
         self.watcher.note(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
     }
 
     async fn done(&self, from_ms: u64, step: &Step, masters: Vec<String>) {
-        let (to_ms, kind, words) = (Some(self.watcher.now()), step.kind.name().to_owned(), step.description.clone());
+        let to_ms = Some(self.watcher.now());
+        let kind = step.kind.name().to_owned();
+        let words = step.description.clone();
         self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
     }
 
@@ -251,7 +263,8 @@ impl Act {
     /// if this program dies.
     async fn owe(&self, undo: Undo) -> Result<(), ClientError> {
         self.owed.add(undo);
-        let (away, word) = (self.gone.now(), self.owed.word());
+        let away = self.gone.now();
+        let word = self.owed.word();
         // A master that is down learns it with the next lease renewal.
         let there: Vec<String> = self.watcher.clients.names().into_iter().filter(|name| !away.contains(name)).collect();
         let told = there.iter().map(|name| self.watcher.clients.ask(name, &word));
@@ -270,7 +283,8 @@ impl Act {
         for master in &step.masters {
             self.owe(Undo::Undrain { master: master.clone() }).await?;
             let mut client = self.watcher.clients.any();
-            let (change, master) = (MemberChange::Drain, master.clone());
+            let change = MemberChange::Drain;
+            let master = master.clone();
             let request = MemberRequest { change, master, master_list: None, dry_run: false };
             within(ANSWER_WITHIN * 3, client.post::<_, MemberAnswer>("/v1/cluster/members", &request)).await?;
         }
@@ -352,7 +366,9 @@ impl Act {
                             && answer.value.master.as_deref() == Some(master.as_str())
                     });
                     if is_shown || view.is_ok_and(|view| view.unaccepted_minions.iter().any(|stray| stray.as_str() == minion)) {
-                        let (at_ms, master, minion) = (self.watcher.now(), master.clone(), minion.to_owned());
+                        let at_ms = self.watcher.now();
+                        let master = master.clone();
+                        let minion = minion.to_owned();
                         self.watcher.note(Note::Served { at_ms, master, minion }).await;
                     }
                     tokio::time::sleep(LOOK_EVERY).await;

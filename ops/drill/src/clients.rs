@@ -37,7 +37,8 @@ impl Clients {
         entropy: Arc<dyn Entropy>,
     ) -> Result<Discovery, ClientError> {
         let mut clients = Self { servers: BTreeMap::new(), entropy };
-        let (mut found, mut tried): (Option<ClusterStatus>, Vec<(String, String)>) = (None, Vec::new());
+        let mut found: Option<ClusterStatus> = None;
+        let mut tried: Vec<(String, String)> = Vec::new();
         let asked = servers.into_iter().map(|server| {
             let clients = clients.clone();
             async move { (clients.status_of(&server).await, server) }

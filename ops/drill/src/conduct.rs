@@ -90,7 +90,8 @@ pub struct Outcome {
 impl Conduct {
     /// Takes a lease at every master. An error means that none is held.
     pub async fn begin(&self) -> Result<(), ClientError> {
-        let (drill, title) = (self.drill.clone(), self.scenario.title.clone());
+        let drill = self.drill.clone();
+        let title = self.scenario.title.clone();
         let answers = self.clients.ask_all(&DrillRequest::Begin { drill, title, lease_ms: LEASE_MS }).await;
         for (_, answer) in answers {
             if let Err(error) = answer {
@@ -109,7 +110,8 @@ impl Conduct {
     /// Runs it. [`Conduct::begin`] came before. `interrupted` is cancelled when the operator wants it to end.
     pub async fn run(&self, interrupted: CancellationToken, voice: &mut dyn Voice) -> Outcome {
         let (sender, mut heard) = mpsc::channel(NOTES_MAX);
-        let (watching, renewing) = (CancellationToken::new(), CancellationToken::new());
+        let watching = CancellationToken::new();
+        let renewing = CancellationToken::new();
         let watcher = Watcher {
             clients: self.clients.clone(),
             drill: self.drill.clone(),
@@ -121,10 +123,12 @@ impl Conduct {
         };
         let mut watchers = JoinSet::new();
         probe::start(&watcher, &self.scenario.probes, &self.canaries, &mut watchers);
-        let (mut beside, owed) = (JoinSet::new(), Owed::new(&self.drill, &self.scenario.title));
+        let mut beside = JoinSet::new();
+        let owed = Owed::new(&self.drill, &self.scenario.title);
         beside.spawn(renew(self.clients.clone(), owed.clone(), renewing.clone()));
 
-        let (gone, broken_off) = (Gone::default(), CancellationToken::new());
+        let gone = Gone::default();
+        let broken_off = CancellationToken::new();
         let act = Act {
             watcher: watcher.clone(),
             gone: gone.clone(),
@@ -318,9 +322,11 @@ impl Ledger<'_> {
 /// Keeps the leases. A master that lost its by a restart takes part again.
 async fn renew(clients: Clients, owed: Owed, stop: CancellationToken) {
     loop {
-        let (request, mut asked) = (owed.word(), JoinSet::new());
+        let request = owed.word();
+        let mut asked = JoinSet::new();
         for name in clients.names() {
-            let (clients, request) = (clients.clone(), request.clone());
+            let clients = clients.clone();
+            let request = request.clone();
             // A silent master delays only its own renewal.
             asked.spawn(async move { drop(clients.ask(&name, &request).await) });
         }

@@ -155,7 +155,8 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
         match answer {
             Ok(answer) => {
                 let view = answer.value;
-                let (value, end) = (view.canary, End::Done);
+                let value = view.canary;
+                let end = End::Done;
                 watcher.note(Note::Read { master: master.clone(), began_ms, ended_ms, value, end }).await;
                 watcher.note(Note::Room { at_ms: ended_ms, master: master.clone(), percent: view.free_space_percent }).await;
                 let newer = told.map_or(0, |told| told + 1);
@@ -268,8 +269,8 @@ async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
     let mut under_way = JoinSet::new();
     for turn in 0_usize.. {
         let began_ms = watcher.now();
-        let (master, minion) =
-            (masters[turn % masters.len()].clone(), &canaries[turn / masters.len() % canaries.len()]);
+        let master = masters[turn % masters.len()].clone();
+        let minion = &canaries[turn / masters.len() % canaries.len()];
         let pause = probes.mark_runs_ms as f64 / 1_000.0;
         let script = format!("echo \"$SALTERN_JOB\" >> '{}' && sleep {pause}", notes_file(&watcher.drill, minion));
         let arguments = [Value::String(script)];

@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn what_came_or_went_during_the_backup_may_be_in_it_or_not() {
-        let (before, after) = (content(&["a", "b"], &["1", "2"], 5), content(&["b", "c"], &["1", "2", "3"], 6));
+        let before = content(&["a", "b"], &["1", "2"], 5);
+        let after = content(&["b", "c"], &["1", "2", "3"], 6);
         for held in [content(&["a", "b"], &["1", "2"], 5), content(&["b", "c"], &["1", "2", "3"], 6)] {
             assert_eq!(compare(&before, &after, &held).1, Vec::<String>::new());
         }

@@ -51,7 +51,8 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
     for _ in 0..ATTEMPTS {
         let mut client = clients.client(master);
         let answer = within(ANSWER_WITHIN, client.get::<JobView>(&format!("/v1/jobs/{jid}"), "consistent=true")).await;
-        let (jid, master) = (jid.to_owned(), master.to_owned());
+        let jid = jid.to_owned();
+        let master = master.to_owned();
         match answer {
             Ok(answer) => {
                 let returned = answer.value.returns.keys().map(ToString::to_string).collect();

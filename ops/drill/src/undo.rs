@@ -58,7 +58,9 @@ impl Owed {
 
     /// The coordinator is still there, and this is what it owes.
     pub fn word(&self) -> DrillRequest {
-        let (drill, title, undo_list) = (self.drill.clone(), self.title.clone(), self.undo_list.lock().clone());
+        let drill = self.drill.clone();
+        let title = self.title.clone();
+        let undo_list = self.undo_list.lock().clone();
         DrillRequest::Renew { drill, title, lease_ms: LEASE_MS, undo_list }
     }
 }

@@ -44,7 +44,8 @@ impl CallScheduler {
 }
 
 async fn release_calls(mut calls: UnboundedReceiver<Caller>) {
-    let (mut called, mut ready) = (HashSet::new(), Vec::new());
+    let mut called = HashSet::new();
+    let mut ready = Vec::new();
     while let Some((minion, go)) = calls.recv().await {
         // A call that was given up waits no more.
         let _ = go.send(());

@@ -89,7 +89,8 @@ impl Dials {
 
     /// Waits in line.
     async fn turn(&self) -> Turn {
-        let (call_scheduler, (give, given)) = (self.call_scheduler.clone(), oneshot::channel());
+        let call_scheduler = self.call_scheduler.clone();
+        let (give, given) = oneshot::channel();
         // A minion frozen in the queue is not polled, and neither takes its turn nor gives it back.
         tokio::spawn(async move {
             // Refused only by a semaphore that is closed, which this one never is.
@@ -274,7 +275,8 @@ mod tests {
 
     #[tokio::test]
     async fn so_many_connect_at_one_time_and_a_connected_minion_makes_room() {
-        let (network, address) = (MemoryNetwork::new(), Address::new("master", 4506));
+        let network = MemoryNetwork::new();
+        let address = Address::new("master", 4506);
         let (_hold, held) = watch::channel(Held::default());
         let dials = Arc::new(Dials::default());
         let transport = CutTransport::new(Arc::new(network.host("minions")), held, dials.clone());
@@ -312,7 +314,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_master_that_is_reached_and_says_nothing_counts_as_a_dial_that_failed() {
-        let (network, address) = (MemoryNetwork::new(), Address::new("master", 4506));
+        let network = MemoryNetwork::new();
+        let address = Address::new("master", 4506);
         let (_hold, held) = watch::channel(Held::default());
         let dials = Arc::new(Dials::default());
         let transport = CutTransport::new(Arc::new(network.host("minions")), held, dials.clone());

@@ -121,7 +121,8 @@ pub fn workers_needed(count: usize, limit: u64) -> usize {
 impl Plan {
     /// Refuses what cannot be, where a process may have `limit` file descriptors.
     pub fn check(&self, limit: u64) -> Result<(), PlanError> {
-        let (count, workers) = (self.count, self.workers);
+        let count = self.count;
+        let workers = self.workers;
         if !(1..=MINIONS_MAX).contains(&count) {
             return Err(PlanError::Count(count));
         }

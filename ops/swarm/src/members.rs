@@ -53,7 +53,9 @@ impl Shared {
             "swarm": plan.prefix,
         });
         let facts = facts.as_object().cloned().unwrap_or_default();
-        let (tally, dials, followers) = (Arc::default(), Arc::default(), TaskTracker::new());
+        let tally = Arc::default();
+        let dials = Arc::default();
+        let followers = TaskTracker::new();
         let call_scheduler = Arc::new(CallScheduler::new(&followers));
         Self {
             io,
@@ -104,9 +106,11 @@ impl Members {
             }
             let mut starting = JoinSet::new();
             for number in numbers {
-                let (shared, number) = (self.shared.clone(), *number);
+                let shared = self.shared.clone();
+                let number = *number;
                 let member = &self.members[number];
-                let (id, held) = (member.id.clone(), member.hold.subscribe());
+                let id = member.id.clone();
+                let held = member.hold.subscribe();
                 self.shared.status_table.tell_away(number, false);
                 starting.spawn(async move { (number, start(&shared, number, id, held)) });
             }
@@ -189,7 +193,8 @@ fn start(
     let config = Config { data_dir: id.as_str().into(), id, dial_timeout: LINE_MAX, ..shared.config.clone() };
     let disk: Arc<dyn Disk> = shared.io.disk.clone();
     let outbox = Directory::at(disk.clone(), &config.data_dir).outbox();
-    let (tally, call_scheduler) = (shared.tally.clone(), shared.call_scheduler.clone());
+    let tally = shared.tally.clone();
+    let call_scheduler = shared.call_scheduler.clone();
     let (started, relay) = watch::channel(None);
     let rooted = shared.roots.as_ref().map(|roots| Rooted { root: roots.join(config.id.as_str()), relay });
     let executor = Harmless::new(disk, outbox, shared.facts.clone(), tally, call_scheduler, number, rooted);

@@ -91,7 +91,8 @@ impl StatusTable {
         if before == now {
             return;
         }
-        let (minion, was_told) = (row.id.clone(), row.away);
+        let minion = row.id.clone();
+        let was_told = row.away;
         rows.lost += u64::from(now.is_none() && !was_told);
         if before.is_none() || now.is_none() {
             rows.ready_since_us = at_us;

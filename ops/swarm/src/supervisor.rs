@@ -99,7 +99,8 @@ pub async fn run(
     arguments: &[OsString],
     control: Option<PathBuf>,
 ) -> Result<(), CrewError> {
-    let (mut term, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut term = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let tasks = TaskTracker::new();
     let (tell, mut heard) = mpsc::channel(LINES_MAX);
     let mut workers = Vec::new();
@@ -147,7 +148,8 @@ pub async fn run(
             break;
         }
     }
-    let (count, plan_workers) = (supervisor.workers.len(), std::mem::take(&mut supervisor.workers));
+    let count = supervisor.workers.len();
+    let plan_workers = std::mem::take(&mut supervisor.workers);
     // The end of their input is the end of the workers.
     drop(plan_workers);
     let farewell = async {

@@ -168,7 +168,8 @@ impl Executor for Harmless {
     }
 
     fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
-        let (jid, tally) = (work.jid, self.tally.clone());
+        let jid = work.jid;
+        let tally = self.tally.clone();
         tally.note_start(jid, self.minion, context.clock.as_ref());
         let rooted = self.rooted.clone().filter(|_| Rooted::runs(&work.function));
         if rooted.is_some() || is_harmless(&work.function) {
@@ -227,7 +228,8 @@ mod tests {
 
     #[test]
     fn marks_and_second_starts_are_counted() {
-        let (tally, clock) = (Tally::default(), SystemClock::new());
+        let tally = Tally::default();
+        let clock = SystemClock::new();
         let call = |text: &str| Invocation {
             function: "test.echo".into(),
             arguments: vec![json!(text)],

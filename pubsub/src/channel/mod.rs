@@ -135,7 +135,8 @@ impl<T: Encoded> MessageSender<T> {
             return Err(SessionError::Torn { peer: self.peer.clone() });
         }
         let body = encode(message);
-        let (len, max) = (body.len(), SESSION_MESSAGE_BYTES_MAX);
+        let len = body.len();
+        let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
@@ -208,7 +209,8 @@ impl<T: Encoded> MessageReceiver<T> {
     fn handle_chunk(&mut self, plaintext: &[u8]) -> Result<Option<T>, SessionError> {
         let refuse = |cause| SessionError::Chunks { peer: self.peer.clone(), cause };
         let (flag, chunk) = plaintext.split_first().ok_or_else(|| refuse("a chunk without a flag"))?;
-        let (len, max) = (self.joined.len() + chunk.len(), SESSION_MESSAGE_BYTES_MAX);
+        let len = self.joined.len() + chunk.len();
+        let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }

@@ -45,7 +45,8 @@ pub(super) enum Offered {
 impl Pipe {
     pub(super) fn new(network: Arc<Shared>, from: &str, to: &str, bytes_max: usize) -> Arc<Self> {
         let queue = Queue { messages: VecDeque::new(), bytes: 0, ended: None, cut: None, abandoned: None };
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         let pipe = Self { network, from, to, bytes_max, queue: Mutex::new(queue), changed: Notify::new() };
         let pipe = Arc::new(pipe);
         pipe.network.state.lock().register(&pipe);

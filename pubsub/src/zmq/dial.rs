@@ -47,9 +47,12 @@ async fn open(
     let (number, queue) = socket.connection();
     let flow = Flow::new(peer.clone());
     let streams = Streams { outer, outer_ahead, behind: socket.mux.channel(number) };
-    let (flow_here, limits) = (flow.clone(), limits.clone());
+    let flow_here = flow.clone();
+    let limits = limits.clone();
     let connection = Connection { flow: flow_here, place: None, peer: called, port: called.port(), limits };
-    let (standing, needed, violation_log) = (socket.clone(), flow.clone(), violation_log.clone());
+    let standing = socket.clone();
+    let needed = flow.clone();
+    let violation_log = violation_log.clone();
     tokio::spawn(async move {
         relay(streams, connection, violation_log).await;
         // The last messages are on their way through the socket.

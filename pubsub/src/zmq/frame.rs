@@ -260,7 +260,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn frames(bytes: &[u8], max: usize) -> (Vec<Frame>, Option<FrameError>) {
-        let (mut buffer, mut frames) = (BytesMut::from(bytes), Vec::new());
+        let mut buffer = BytesMut::from(bytes);
+        let mut frames = Vec::new();
         loop {
             match take_frame(&mut buffer, max) {
                 Ok(Some(frame)) => frames.push(frame),

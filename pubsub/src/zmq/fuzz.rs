@@ -50,7 +50,8 @@ fn advance(read: &mut Read, buffer: &mut BytesMut) -> Result<(), FrameError> {
 
 /// Reads `pieces` as they come.
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Read {
-    let (mut read, mut buffer) = (Read::default(), BytesMut::new());
+    let mut read = Read::default();
+    let mut buffer = BytesMut::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);
         if let Err(fault) = advance(&mut read, &mut buffer) {

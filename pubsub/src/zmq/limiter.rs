@@ -142,7 +142,8 @@ impl Occupancy {
             return Err(ConnectionLimitError::Unproven);
         }
         let Some(source) = self.sources.get_mut(&from) else { return Err(ConnectionLimitError::Unproven) };
-        let (number, cut) = (self.next, CancellationToken::new());
+        let number = self.next;
+        let cut = CancellationToken::new();
         source.all += 1;
         source.unproven.insert(number, Unproven { since: now, cut: cut.clone() });
         self.all += 1;

@@ -112,7 +112,8 @@ impl Needs {
         let minions = self.minions;
         // One is the least that can be set; who cannot have that much has to raise the limit.
         let fitting = |fits: &dyn Fn(&Self) -> bool| {
-            let (mut low, mut high) = (1, minions);
+            let mut low = 1;
+            let mut high = minions;
             while low < high {
                 let middle = low + (high - low).div_ceil(2);
                 if fits(&Self::of(middle)) { low = middle } else { high = middle - 1 }
@@ -120,7 +121,8 @@ impl Needs {
             low
         };
         if self.descriptors > room.descriptors {
-            let (needed, given) = (self.descriptors, room.descriptors);
+            let needed = self.descriptors;
+            let given = room.descriptors;
             let fits = fitting(&|needs| needs.descriptors <= given);
             return Err(Shortage::Descriptors { minions, needed, given, fits });
         }
@@ -128,7 +130,8 @@ impl Needs {
             return Err(Shortage::Backlog { minions, needed: self.backlog, given: room.backlog });
         }
         if self.socket_bytes > room.socket_bytes {
-            let (needed, given) = (self.socket_bytes, room.socket_bytes);
+            let needed = self.socket_bytes;
+            let given = room.socket_bytes;
             let fits = fitting(&|needs| needs.socket_bytes <= given);
             return Err(Shortage::SocketMemory { minions, needed, given, fits });
         }

@@ -282,7 +282,8 @@ async fn keep_reading(hub: &Hub) {
 async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedReceiver<Bytes>) {
     let mut probing = tokio::time::interval(PROBE_INTERVAL);
     probing.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut in_force, mut newest) = (hub.in_force.subscribe(), 0);
+    let mut in_force = hub.in_force.subscribe();
+    let mut newest = 0;
     loop {
         let is_in_force = *in_force.borrow_and_update();
         let sent = tokio::select! {

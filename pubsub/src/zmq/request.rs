@@ -73,7 +73,8 @@ impl Entrance {
         };
         let flow = Flow::new(peer.to_string());
         self.arriving.lock().insert(number, flow.clone());
-        let (port, limits) = (self.port, self.limits.clone());
+        let port = self.port;
+        let limits = self.limits.clone();
         let connection = Connection { flow, place: Some(place), peer, port, limits };
         relay(streams, connection, self.violation_log.clone()).await;
         self.arriving.lock().remove(&number);

@@ -63,7 +63,8 @@ pub(super) struct Shared<S> {
 impl<S> Shared<S> {
     /// Serves `receiver`, to which `mux` leads, until this is dropped or the mux ends.
     fn new(mux: Mux, sender: S, receiver: impl SocketRecv + Send + 'static) -> Arc<Self> {
-        let (end, inboxes) = (CancellationToken::new(), Arc::new(Inboxes::default()));
+        let end = CancellationToken::new();
+        let inboxes = Arc::new(Inboxes::default());
         let served = Served { inboxes: inboxes.clone(), over: mux.over().clone() };
         tokio::spawn(serve(receiver, served, end.clone()));
         Arc::new(Self { mux, sender, numbers: AtomicU64::new(0), inboxes, _end: end.drop_guard() })
@@ -233,7 +234,8 @@ mod tests {
         let sockets = Sockets::new(Arc::new(PrivateDirectory::make().expect("a directory")));
         let socket = sockets.subscriber().await.expect("a socket");
         assert!(Arc::ptr_eq(&socket, &sockets.subscriber().await.expect("the same")));
-        let ((one, mut first), (other, mut second)) = (socket.connection(), socket.connection());
+        let (one, mut first) = socket.connection();
+        let (other, mut second) = socket.connection();
         for (number, body) in [(one, "a"), (other, "b"), (one, "c")] {
             socket.mux.sender(number).send(message(body.as_bytes())).expect("it is carried");
         }

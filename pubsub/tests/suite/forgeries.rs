@@ -198,10 +198,13 @@ type Tampering = fn(&mut Vec<Bytes>);
 
 /// A link whose messages pass a man in the middle: those after the second go up only when three of them are there.
 fn tapped(minion: Link, master: Link, meddle: Tampering) {
-    let (mut from_minion, mut to_minion) = (minion.receiver, minion.sender);
-    let (mut from_master, mut to_master) = (master.receiver, master.sender);
+    let mut from_minion = minion.receiver;
+    let mut to_minion = minion.sender;
+    let mut from_master = master.receiver;
+    let mut to_master = master.sender;
     tokio::spawn(async move {
-        let (mut passed, mut held) = (0, Vec::new());
+        let mut passed = 0;
+        let mut held = Vec::new();
         while let Ok(message) = from_minion.recv().await {
             held.push(message);
             passed += 1;
@@ -251,7 +254,8 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
         let (minion, tap_near) = connected(&transport, &mut *near).await;
         let (tap_far, master) = connected(&transport, &mut *far).await;
         tapped(tap_near, tap_far, meddle);
-        let (minion_side, master_side) = (minion_credentials("web-1", 3), master_credentials(1, 5, 3));
+        let minion_side = minion_credentials("web-1", 3);
+        let master_side = master_credentials(1, 5, 3);
         let (session, served) = soon(case, async {
             tokio::join!(
                 Session::open(minion, &minion_side, &SystemEntropy, TIMEOUT),
@@ -259,7 +263,8 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
             )
         })
         .await;
-        let (mut session, mut served) = (session.expect(case), served.expect(case));
+        let mut session = session.expect(case);
+        let mut served = served.expect(case);
         for sequence in 0..3 {
             session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await.expect(case);
         }
@@ -314,12 +319,14 @@ async fn a_session_under_anothers_name_shows_the_key_that_it_proved() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
     let mut listener = transport.listen(&anywhere()).await.expect("listen");
     let (ours, theirs) = connected(&transport, &mut *listener).await;
-    let (mallory, master) = (minion_credentials("web-1", 66), master_credentials(1, 5, 3));
+    let mallory = minion_credentials("web-1", 66);
+    let master = master_credentials(1, 5, 3);
     let (session, served) = tokio::join!(
         Session::open(ours, &mallory, &SystemEntropy, TIMEOUT),
         ServedSession::accept(theirs, &master, &SystemEntropy, TIMEOUT)
     );
-    let (_session, served) = (session.expect("a stranger may speak"), served.expect("and is heard"));
+    let _session = session.expect("a stranger may speak");
+    let served = served.expect("and is heard");
     // The claim is web-1, the key is mallory's: the truth knows web-1 by another key, and no message repeats the name.
     assert_eq!((served.minion.as_str(), served.public_key), ("web-1", identity(66).public_key()));
     assert_ne!(served.public_key, identity(3).public_key());

@@ -112,7 +112,8 @@ async fn thousands_at_once_each_hear_a_word() {
     let transport = master.transport.clone();
     let mut fleet = JoinSet::new();
     for _ in 0..FLEET {
-        let (transport, session) = (transport.clone(), session.clone());
+        let transport = transport.clone();
+        let session = session.clone();
         fleet.spawn(async move {
             let mut link = transport.dial(&session).await?;
             link.sender.send("hello".into()).await?;

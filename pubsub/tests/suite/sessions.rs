@@ -79,11 +79,14 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let master = master_credentials(&ca, identity(2));
         let (minion, served) = meet(&*transport, &mut *listener, &minion_credentials(&ca), &master).await;
-        let (minion, served) = (minion.expect(name), served.expect(name));
+        let minion = minion.expect(name);
+        let served = served.expect(name);
         assert_eq!((served.minion.as_str(), served.public_key), ("web-1", identity(3).public_key()));
         assert_eq!(minion.certificate.master, MasterId(1));
-        let (mut to_master, mut from_master) = (minion.sender, minion.receiver);
-        let (mut to_minion, mut from_minion) = (served.sender, served.receiver);
+        let mut to_master = minion.sender;
+        let mut from_master = minion.receiver;
+        let mut to_minion = served.sender;
+        let mut from_minion = served.receiver;
         let sizes = [0, 10, 65_500, 65_600, 200_000, SESSION_MESSAGE_BYTES_MAX - 200];
         let up = async {
             for len in sizes {
@@ -125,7 +128,8 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
 
 #[tokio::test]
 async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
-    let (ca, other) = (identity(1), identity(9));
+    let ca = identity(1);
+    let other = identity(9);
     for (name, transport) in transports() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let minion = minion_credentials(&ca);
@@ -226,7 +230,8 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
     let ticket = Ticket { number: 9, secret: [4; 16] };
     for (name, transport) in transports() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
-        let (master, minion) = (master_credentials(&ca, identity(2)), minion_credentials(&ca));
+        let master = master_credentials(&ca, identity(2));
+        let minion = minion_credentials(&ca);
         let (link, served) = connected(&*transport, &mut *listener).await;
         let slot = Slot { wait_ms: 120, ticket: Some(ticket) };
         let turning_away = async {

@@ -100,7 +100,8 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
         // Far more than both windows and all of the system's buffers.
-        let (count, len) = (1000, NOISE_MESSAGE_BYTES_MAX);
+        let count = 1000;
+        let len = NOISE_MESSAGE_BYTES_MAX;
         let mut sent = 0;
         let stuck = tokio::time::timeout(Duration::from_millis(500), async {
             while sent < count {
@@ -133,7 +134,8 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
         });
         let mut sessions = tokio::task::JoinSet::new();
         for number in 0..200 {
-            let (transport, address) = (transport.clone(), address.clone());
+            let transport = transport.clone();
+            let address = address.clone();
             sessions.spawn(async move {
                 let mut link = transport.dial(&address).await.expect("dial");
                 for round in 0..10 {
@@ -229,7 +231,8 @@ async fn a_capability_opens_once_and_until_it_is_revoked() {
     for (name, transport) in transports() {
         let fanout = transport.fanout(&anywhere()).await.expect(name);
         let address = fanout.address();
-        let (invited, other) = (Capability([1; 16]), Capability([2; 16]));
+        let invited = Capability([1; 16]);
+        let other = Capability([2; 16]);
         let stranger = soon(name, transport.subscribe(&address, invited)).await.err().expect(name);
         assert!(matches!(stranger, TransportError::Closed { .. }), "{name}: {stranger}");
         fanout.admit(invited);
@@ -255,7 +258,8 @@ async fn a_subscriber_that_does_not_drain_is_cut_and_the_others_go_on() {
     for (name, transport) in transports() {
         let fanout = transport.fanout(&anywhere()).await.expect(name);
         let address = fanout.address();
-        let (slow, quick) = (Capability([1; 16]), Capability([2; 16]));
+        let slow = Capability([1; 16]);
+        let quick = Capability([2; 16]);
         fanout.admit(slow);
         fanout.admit(quick);
         let mut slow = soon(name, transport.subscribe(&address, slow)).await.expect(name);
@@ -309,7 +313,8 @@ async fn a_burst_reaches_many_subscribers_without_a_hole() {
 #[tokio::test(start_paused = true)]
 async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
     let network = MemoryNetwork::new();
-    let (minion, master) = (network.host("minion"), network.host("m1"));
+    let minion = network.host("minion");
+    let master = network.host("m1");
     let mut listener = master.listen(&Address::new("0.0.0.0", 4506)).await.expect("listen");
     assert_eq!(listener.address(), Address::new("m1", 4506));
     let (mut up, mut down) = connected(&minion, &mut *listener).await;
@@ -345,7 +350,8 @@ async fn a_peer_that_accepts_and_never_speaks_is_given_up_in_time() {
     let transport = zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(1500), ..quick() });
     let both = async { tokio::join!(transport.dial(&address), transport.subscribe(&address, Capability([1; 16]))) };
     let (dialled, subscribed) = soon("both give up", both).await;
-    let (dialled, subscribed) = (dialled.err(), subscribed.err());
+    let dialled = dialled.err();
+    let subscribed = subscribed.err();
     assert!(matches!(dialled, Some(TransportError::TimedOut { after_ms: 1500, .. })), "{dialled:?}");
     assert!(matches!(subscribed, Some(TransportError::TimedOut { after_ms: 1500, .. })), "{subscribed:?}");
 }

@@ -191,7 +191,8 @@ mod tests {
     use super::*;
 
     fn chain(length: u64) -> (Vec<AuditEntry>, AuditHead) {
-        let (mut entries, mut previous) = (Vec::new(), Link::default());
+        let mut entries = Vec::new();
+        let mut previous = Link::default();
         for number in 1..=length {
             let entry = AuditEntry {
                 number,

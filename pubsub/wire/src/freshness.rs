@@ -79,7 +79,8 @@ impl FreshnessProof {
     /// What it says, if `ca` signed it and it answers `nonce`.
     pub fn verify(&self, ca: &PublicKey, nonce: &Nonce) -> Result<Newest, FreshnessError> {
         let newest = self.newest.verify(ca)?;
-        let (mut hash, mut place) = (leaf(nonce), self.leaf);
+        let mut hash = leaf(nonce);
+        let mut place = self.leaf;
         for sibling in self.beside.chunks(HASH_BYTES) {
             hash = if place & 1 == 0 { node(&hash, sibling) } else { node(sibling, &hash) };
             place >>= 1;
@@ -173,7 +174,8 @@ mod tests {
             nonces: tree.root(),
             age_seconds_max: 600,
         };
-        let (inner, beside) = (tree.levels[1][0], tree.levels[1][1].to_vec());
+        let inner = tree.levels[1][0];
+        let beside = tree.levels[1][1].to_vec();
         let proof = FreshnessProof { newest: Signed::new(&newest, &ca), leaf: 0, beside };
         assert_eq!(proof.verify(&ca.public_key(), &inner), Err(FreshnessError::Nonce));
     }

@@ -377,8 +377,8 @@ mod tests {
     #[test]
     fn a_later_request_id_sorts_behind_an_earlier_one_and_keeps_its_random_bits() {
         let micros = 1_795_392_390_290_128;
-        let (earlier, later) =
-            (RequestId::time_ordered(micros, [0xff; 10]), RequestId::time_ordered(micros + 1000, [0; 10]));
+        let earlier = RequestId::time_ordered(micros, [0xff; 10]);
+        let later = RequestId::time_ordered(micros + 1000, [0; 10]);
         assert!(earlier.as_bytes() < later.as_bytes());
         assert_eq!(
             RequestId::time_ordered(0x12_000 * 1000, [0xab; 10]).to_string(),

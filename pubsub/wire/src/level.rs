@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn what_is_newer_is_named_with_both_versions_and_the_remedy() {
         let text = Newer::level("the state", LEVEL + 1).to_string();
-        let (needs, knows) = (format!("feature level {}", LEVEL + 1), format!("level {LEVEL}"));
+        let needs = format!("feature level {}", LEVEL + 1);
+        let knows = format!("level {LEVEL}");
         for part in ["the state", &needs, &knows, env!("CARGO_PKG_VERSION"), "Nothing is damaged", "install a version"]
         {
             assert!(text.contains(part), "{part}: {text}");

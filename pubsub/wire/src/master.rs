@@ -247,7 +247,8 @@ mod tests {
 
     fn record(id: u64) -> MasterRecord {
         let identity = Identity::from_seed([cast::saturating::<u8>(id); 32]);
-        let (public_key, cluster) = (identity.public_key(), ClusterId::from_bytes([1; 16]));
+        let public_key = identity.public_key();
+        let cluster = ClusterId::from_bytes([1; 16]);
         let certificate =
             Certificate { cluster, master: MasterId(id), name: format!("m{id}"), public_key, generation: 1 };
         let at = |port| Address::new("127.0.0.1", port);

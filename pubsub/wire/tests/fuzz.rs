@@ -177,7 +177,9 @@ fn fuzz_master_list() {
 #[test]
 fn fuzz_to_master() {
     let attach = |credit| {
-        let (version, master_list, role) = ("0.1.0".into(), Some((1, 2)), SessionRole::default());
+        let version = "0.1.0".into();
+        let master_list = Some((1, 2));
+        let role = SessionRole::default();
         Attach {
             version,
             incarnation: 5,

@@ -77,7 +77,8 @@ pub fn from_files(repository: &dyn Repository, files: &[(&str, &[u8])]) -> Resul
 }
 
 fn dir_of(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, RepositoryError> {
-    let (mut tree, mut dirs) = (Tree::default(), BTreeMap::<_, Vec<_>>::new());
+    let mut tree = Tree::default();
+    let mut dirs = BTreeMap::<_, Vec<_>>::new();
     for (path, content) in files {
         if let Some((dir, rest)) = path.split_once('/') {
             dirs.entry(dir).or_default().push((rest, *content));

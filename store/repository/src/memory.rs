@@ -91,9 +91,11 @@ impl Repository for MemoryRepository {
     }
 
     fn write(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError> {
-        let (mut stream, mut objects) = (BufReader::new(stream), Vec::new());
+        let mut stream = BufReader::new(stream);
+        let mut objects = Vec::new();
         for _ in 0..count {
-            let (info, mut content) = (read_header(&mut stream)?, Vec::new());
+            let info = read_header(&mut stream)?;
+            let mut content = Vec::new();
             let id = copy_hashed(info, &mut stream, &mut content)?.ok_or_else(malformed)?;
             objects.push((id, Object { kind: info.kind, content }));
         }

@@ -56,7 +56,8 @@ impl Merge<'_> {
         if first.kind == EntryKind::Directory && candidates.len() > 1 {
             return self.dirs(path, candidates);
         }
-        let (modes, inside) = (&self.layer_modes[layer].0, format!("{path}/"));
+        let modes = &self.layer_modes[layer].0;
+        let inside = format!("{path}/");
         let below = modes.range(inside.clone()..).take_while(|(path, _)| path.starts_with(&inside));
         self.modes.0.extend(below.chain(modes.get_key_value(path)).map(|(path, mode)| (path.clone(), *mode)));
         Ok(first)

@@ -168,7 +168,8 @@ pub(crate) fn clone_dir(from: &Path, to: &Path) -> Result<(), StoreError> {
     remove(to)?;
     make_dir(to)?;
     for name in list(from)? {
-        let (source, copy) = (from.join(&name), to.join(&name));
+        let source = from.join(&name);
+        let copy = to.join(&name);
         clone_file(&source, &copy)?;
         sync(&copy)?;
     }

@@ -276,7 +276,8 @@ impl Kv for RocksKv {
         // an older one, which straddles the range's end, with the rows that were removed.
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        let (start, end) = (span.start.as_slice(), span.end.as_deref());
+        let start = span.start.as_slice();
+        let end = span.end.as_deref();
         let family = self.family(table)?;
         self.db.compact_range_cf_opt(family, Some(start), end, &options);
         Ok(())

@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn rows_that_the_engine_refused_are_not_read_as_absent() -> Result<(), StoreError> {
-        let (machine, dir) = (MemoryEngine::new(), Path::new("state"));
+        let machine = MemoryEngine::new();
+        let dir = Path::new("state");
         let engine = machine.open_state(dir)?;
         let cached = WriteBack::new(Arc::clone(&engine), dir);
         let put = || cached.write(Batch { ops: vec![Op::Put(Table::Mine, [1][..].into(), vec![1])] });

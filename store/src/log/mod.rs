@@ -213,7 +213,8 @@ impl<E: LogEntry> Log<E> {
         let queue = self.writer.lock();
         let tail = &queue.tail;
         let Some(last) = tail.last else { return (0, 0, Vec::new()) };
-        let (start, end) = (start.max(tail.begin), end.min(last.saturating_add(1)));
+        let start = start.max(tail.begin);
+        let end = end.min(last.saturating_add(1));
         if start >= end {
             return (0, 0, Vec::new());
         }
@@ -233,7 +234,9 @@ impl<E: LogEntry> Log<E> {
     /// `cuts`: how often the log had been truncated before the range was looked at.
     fn read_disk(&self, start: u64, end: u64, cuts: u64, taken: &mut Taken<E>) -> Result<(), StoreError> {
         let span = Span::between(log_key(start), log_key(end));
-        let (mut next, mut wrong, mut full) = (start, None, false);
+        let mut next = start;
+        let mut wrong = None;
+        let mut full = false;
         // A purge or a truncation may have overtaken this read: then there is nothing to complain about.
         let is_gone = |index: u64| {
             let queue = self.writer.lock();

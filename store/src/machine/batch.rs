@@ -91,7 +91,8 @@ pub(super) fn go_on(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
 fn fill(tx: &mut Tx<'_>, jid: JobId) {
     let time = tx.time;
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
-    let (expires, running) = (open.expires, open.running());
+    let expires = open.expires;
+    let running = open.running();
     let Some(batch) = open.batch.as_mut().filter(|_| !open.stand.paused && time < expires) else { return };
     let free = batch.width.saturating_sub(running + batch.rests.len() as u64);
     let free = cast::saturating::<usize>(free);

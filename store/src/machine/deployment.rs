@@ -34,7 +34,8 @@ pub(super) fn supersede(tx: &mut Tx<'_>, newest: JobId) -> Result<(), StoreError
 pub(super) fn release(tx: &mut Tx<'_>) {
     let mut deployments: Vec<_> = tx.index.open.iter_mut().filter(|(_, open)| open.scope.is_some()).collect();
     deployments.sort_by_key(|(_, open)| open.opened);
-    let (mut busy, mut released) = (RoaringBitmap::new(), Vec::new());
+    let mut busy = RoaringBitmap::new();
+    let mut released = Vec::new();
     for (jid, open) in deployments {
         let free = &open.held - &busy;
         busy |= &open.held | &open.waiting | &open.accepted;

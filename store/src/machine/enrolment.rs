@@ -77,7 +77,9 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
     }
     let expires = ttl_ms.map(|ttl_ms| tx.time.plus(Duration::from_millis(ttl_ms)));
     for key in keys {
-        let (id, grain, minions) = (id_of(key), grain.clone(), minions.clone());
+        let id = id_of(key);
+        let grain = grain.clone();
+        let minions = minions.clone();
         forget(tx, id)?;
         table::put(&mut tx.over, Enrolment { id, key: *key, grain, minions, uses: *uses, expires });
         if let Some(expires) = expires {

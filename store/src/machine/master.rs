@@ -268,7 +268,8 @@ pub(super) fn forget_token(tx: &mut Tx<'_>, expires: saltern_wire::LogicalTime, 
 fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
     let cluster = tx.index.ca.as_ref().ok_or_else(not_bootstrapped)?.cluster;
     check(next, cluster)?;
-    let (held, rows) = (held(tx)?, master::all(&tx.over)?);
+    let held = held(tx)?;
+    let rows = master::all(&tx.over)?;
     require_follows(next, &held, &rows)?;
     require_same_identities(next, &held, &rows)?;
     match meta::plan(&tx.over)? {
@@ -308,7 +309,8 @@ fn require_follows(next: &MasterList, held: &MasterList, rows: &[(MasterId, Mast
 /// Refuses a master list by which one master would pass for another: the majority certifies the keys and hosts that stand in it.
 fn require_same_identities(next: &MasterList, held: &MasterList, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
     for record in &next.masters {
-        let (id, before) = (record.id, held.master(record.id));
+        let id = record.id;
+        let before = held.master(record.id);
         if !rows
             .iter()
             .any(|(known, row)| *known == id && row.public_key == record.public_key && row.name == record.name)
@@ -339,7 +341,8 @@ fn require_same_identities(next: &MasterList, held: &MasterList, rows: &[(Master
 fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Result<Reply, Stop> {
     let ca = tx.index.ca.clone().ok_or_else(not_bootstrapped)?;
     let next = read(master_list, &ca.public_key, ca.cluster)?;
-    let (held, rows) = (held(tx)?, master::all(&tx.over)?);
+    let held = held(tx)?;
+    let rows = master::all(&tx.over)?;
     require_follows(&next, &held, &rows)?;
     let follows =
         |gone: MasterId| rows.iter().any(|(id, row)| row.replaces == Some(gone) && next.master(*id).is_some());

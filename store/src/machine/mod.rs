@@ -93,7 +93,8 @@ impl From<StoreError> for Stop {
 impl<'a> Tx<'a> {
     /// Begins a call.
     pub(crate) fn new(over: Overlay, index: &'a mut Index) -> Self {
-        let (time, closed) = (index.time, BTreeMap::new());
+        let time = index.time;
+        let closed = BTreeMap::new();
         Self { over, index, entry: 0, time, by: MasterId(0), effects: Vec::new(), freed: None, closed }
     }
 

@@ -47,7 +47,8 @@ pub(super) fn keep(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Resu
 
 /// Removes one piece. Used by ticks, too.
 pub(super) fn forget(tx: &mut Tx<'_>, recorded: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
-    let (cost, ordinal) = (returns::orphan_cost(&tx.over, subject)?, returns::orphan_sender(subject)?);
+    let cost = returns::orphan_cost(&tx.over, subject)?;
+    let ordinal = returns::orphan_sender(subject)?;
     tx.index.orphans_bytes = tx.index.orphans_bytes.saturating_sub(cost);
     if let Some(own) = tx.index.orphans_bytes_by.remove(&ordinal).filter(|own| *own > cost) {
         tx.index.orphans_bytes_by.insert(ordinal, own - cost);

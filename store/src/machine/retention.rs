@@ -78,7 +78,9 @@ fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreEr
     due.dedup();
     let (Some(first), Some(last)) = (due.first(), due.last()) else { return Ok(Vec::new()) };
     // Jobs that are done and not due yet, between the first due one and the last.
-    let (mut kept, mut looked, mut wrong) = (Vec::new(), 0, None);
+    let mut kept = Vec::new();
+    let mut looked = 0;
+    let mut wrong = None;
     let mut waiting = due.iter().peekable();
     let mut seen_upto = *last;
     tx.over.visit(Table::JobEnds, &job::span(*first, *last), Direction::Forward, &mut |key, _| {

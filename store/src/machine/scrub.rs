@@ -43,7 +43,8 @@ const ROUND: [Table; 17] = [
 /// Reads on from where the last tick stopped.
 pub(super) fn walk(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let (mut place, mut start) = position(tx)?;
-    let (mut rows, mut bytes) = (0, 0);
+    let mut rows = 0;
+    let mut bytes = 0;
     let mut read = Vec::new();
     while let Some(table) = ROUND.get(place).copied() {
         let span = Span { start: start.clone(), end: None };

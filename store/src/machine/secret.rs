@@ -102,7 +102,8 @@ fn ca_custody(tx: &Tx<'_>) -> Result<Custody, Stop> {
 fn share(tx: &mut Tx<'_>, sharing: Sharing, commitments: &[DealerCommitment]) -> Result<Reply, Stop> {
     let held = ca_custody(tx)?;
     let Sharing { number, dealers, holders, threshold } = &sharing;
-    let (dealing, holding): (BTreeSet<_>, BTreeSet<_>) = (dealers.iter().collect(), holders.iter().collect());
+    let dealing: BTreeSet<_> = dealers.iter().collect();
+    let holding: BTreeSet<_> = holders.iter().collect();
     let fit = dealing.len() == dealers.len() && dealing.iter().all(|dealer| held.holders.contains(**dealer));
     if !fit || dealers.len() != usize::from(held.holders.threshold) {
         let cause = format!("the CA's key is held by others now: {} of them deal it out", held.holders.threshold);

@@ -25,7 +25,8 @@ const STEPPED_PER_TICK_MAX: usize = 4096;
 const EXPIRED_PER_TICK_MAX: usize = 4096;
 
 pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
-    let (mut expired, mut stepped) = (0, 0);
+    let mut expired = 0;
+    let mut stepped = 0;
     for kind in Due::ALL {
         if kind == Due::Retention {
             retention::forget(tx, kept(tx.index, kind))?;

@@ -226,7 +226,8 @@ impl Snapshots {
                 cause: "it is gone, a newer one took its place".into(),
             });
         }
-        let (position, membership) = (position.clone(), membership.clone());
+        let position = position.clone();
+        let membership = membership.clone();
         let standing = Position { applied: *applied, position, membership, chain: *chain };
         state.install(&self.path(id), &standing)
     }

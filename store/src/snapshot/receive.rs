@@ -149,7 +149,8 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
         // One that cannot be read has nothing that could be told apart.
         let Ok(described) = manifest::load(engine, &snapshots.path(&name)) else { continue };
         for entry in described.files {
-            let (path, same) = (from.join(&entry.name), (entry.digest, entry.len));
+            let path = from.join(&entry.name);
+            let same = (entry.digest, entry.len);
             if lacking.contains_key(&same)
                 && engine.file_len(&path)?.is_some()
                 && let Some(wanted) = lacking.remove(&same)

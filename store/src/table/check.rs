@@ -40,7 +40,8 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Minions => sized::<MinionRow>(table, about, ORDINAL, row),
         Table::Facts => sized::<FactsRow>(table, about, ORDINAL, row),
         Table::Jobs => {
-            let (jid, found) = (job::jid_of(table, row_key)?, decode::<JobRow>(table, row)?);
+            let jid = job::jid_of(table, row_key)?;
+            let found = decode::<JobRow>(table, row)?;
             let job = found.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
             same_key(table, row_key, &key(&[&job.jid.to_bytes()]))
         }

@@ -196,7 +196,8 @@ impl Tables {
     /// What `read` finds when all of its views see one revision, and that revision. If an entry is applied during the first
     /// attempt, entries wait for the second one: `read` has to be bounded, and must not call this again.
     pub fn at_one_revision<T>(&self, read: impl Fn() -> T) -> (LogIndex, T) {
-        let (before, found) = (self.revision(), read());
+        let before = self.revision();
+        let found = read();
         if self.revision() == before {
             return (before, found);
         }

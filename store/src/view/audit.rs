@@ -42,7 +42,9 @@ impl Tables {
             let first = after.map_or(head.first, |after| after.saturating_add(1).max(head.first));
             let last = before.map_or(head.last, |before| before.saturating_sub(1).min(head.last));
             let direction = if after.is_some() { Direction::Forward } else { Direction::Backward };
-            let (mut entries, mut looked, mut upto) = (Vec::new(), 0, None);
+            let mut entries = Vec::new();
+            let mut looked = 0;
+            let mut upto = None;
             if first > last || limit == 0 {
                 return Ok(AuditPiece { entries, upto, head });
             }

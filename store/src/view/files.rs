@@ -45,6 +45,7 @@ impl Tables {
 }
 
 fn record(row: &EnvironmentRow) -> Option<EnvironmentRecord> {
-    let (current, earlier) = (row.current()?.clone(), row.revisions.iter().skip(1).cloned().collect());
+    let current = row.current()?.clone();
+    let earlier = row.revisions.iter().skip(1).cloned().collect();
     Some(EnvironmentRecord { tree: row.tree, name: row.name.clone(), current, earlier })
 }

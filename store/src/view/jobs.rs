@@ -102,7 +102,8 @@ impl Tables {
     pub fn job(&self, jid: &JobId) -> Result<Option<JobRecord>, StoreError> {
         self.reading(|live| {
             let Some(row) = job::get(&live.kv, *jid)? else { return Ok(None) };
-            let (mut accepted, mut answered) = (RoaringBitmap::new(), RoaringBitmap::new());
+            let mut accepted = RoaringBitmap::new();
+            let mut answered = RoaringBitmap::new();
             for (ordinal, row) in job::progress_of(&live.kv, *jid)? {
                 match row.progress {
                     Progress::Accepted => accepted.insert(ordinal.0),
@@ -241,8 +242,10 @@ impl Tables {
         minions: &RoaringBitmap,
         looked_max: usize,
     ) -> Result<BTreeMap<Ordinal, JobId>, StoreError> {
-        let (mut found, mut wanted) = (BTreeMap::new(), minions.clone());
-        let (mut before, mut looked) = (None, 0);
+        let mut found = BTreeMap::new();
+        let mut wanted = minions.clone();
+        let mut before = None;
+        let mut looked = 0;
         while looked < looked_max && !wanted.is_empty() {
             let page = JOBS_PER_PAGE.min(looked_max - looked);
             let rows = self.reading(|live| job::newest(&live.kv, before, page))?;

@@ -15,7 +15,8 @@ fn token(number: u8) -> ApiToken {
 
 fn create(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
     let token = token(number);
-    let (id, public_key) = (token.id, token.public_key());
+    let id = token.id;
+    let public_key = token.public_key();
     Command::Access(AccessCommand::Create { id, public_key, name: name.into(), grant, ttl_ms })
 }
 
@@ -84,7 +85,8 @@ fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
     let jid = |world: &World, slot| JobId::mint(world.now, slot);
     open(&mut world, root(), 1, "test.ping", &[1, 2]).unwrap();
     open(&mut world, root(), 2, "cmd.run", &[1]).unwrap();
-    let (own, other) = (jid(&world, 1), jid(&world, 2));
+    let own = jid(&world, 1);
+    let other = jid(&world, 2);
     let end = |jid| Command::Job(JobCommand::End { jid, by: "ci".into() });
     let kill = |world: &mut World, slot, jid: JobId, ordinals: &[u32]| {
         let mut job = job(world.now, slot, ordinals, 60_000);
@@ -193,7 +195,8 @@ fn one_operator_leaves_places_for_the_jobs_of_others() {
 fn a_signed_out_session_is_known_until_it_would_have_ended() {
     let mut world = world(&Bench::memory());
     let until = |seconds| world_time(&world, seconds);
-    let (end, beyond) = (until(3600), until(48 * 3600));
+    let end = until(3600);
+    let beyond = until(48 * 3600);
     let sign_out = |session, until| Command::Access(AccessCommand::SignOut { session, until });
     world.run(sign_out([7; 16], end)).unwrap();
     assert!(matches!(world.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))), "nothing is kept for ever");
@@ -227,7 +230,8 @@ fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
     let mut made = 3;
     let refused = loop {
         let number = u64::from(made + 100_u32);
-        let (id, name) = (TokenId(number.to_be_bytes()), format!("t{number}"));
+        let id = TokenId(number.to_be_bytes());
+        let name = format!("t{number}");
         let create = AccessCommand::Create {
             id,
             public_key: token(0).public_key(),

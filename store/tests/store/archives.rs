@@ -51,7 +51,8 @@ fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_st
 fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
     for bench in Bench::both() {
         let (mut world, ..) = lived_in(&bench);
-        let (then, at) = (digest(&world.state), world.state.revision());
+        let then = digest(&world.state);
+        let at = world.state.revision();
         let export = Export::begin(bench.engine.clone(), &world.state, &bench.dir("export")).unwrap();
         world.enrol(&["web9"]);
         assert_ne!(digest(&world.state), then);

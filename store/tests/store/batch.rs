@@ -395,7 +395,8 @@ const STANDSTILL: u64 = 61;
 const IDLE: u64 = 62;
 
 fn step() -> impl Strategy<Value = (Step, u64)> {
-    let (ordinal, name) = (1..11u32, 0..NAMES.len());
+    let ordinal = 1..11u32;
+    let name = 0..NAMES.len();
     let step = prop_oneof![
         8 => ordinal.clone().prop_map(Step::Take),
         8 => (ordinal, prop_oneof![5 => Just(true), 1 => Just(false)]).prop_map(|(ordinal, good)| Step::Done(ordinal, good)),
@@ -436,7 +437,8 @@ fn never_more_than_its_width_and_never_stuck() {
     let mut runner = TestRunner::new_with_rng(config, rng);
     let law = |(policy, steps): (BatchPolicy, Vec<(Step, u64)>)| {
         let benches = [Bench::memory(), Bench::memory()];
-        let (mut world, mut other) = (begin(&benches[0]), begin(&benches[1]));
+        let mut world = begin(&benches[0]);
+        let mut other = begin(&benches[1]);
         let (jid, opening) = open_batch(world.now, 1, policy);
         assert_eq!(world.apply(opening.clone()).effects, other.apply(opening).effects);
         let width = policy.size.of(NAMES.len() as u64) as usize;
@@ -448,7 +450,8 @@ fn never_more_than_its_width_and_never_stuck() {
                     world.pass(*seconds);
                 }
             }
-            let (one, two) = (world.apply(command(step, jid)), other.apply(command(step, jid)));
+            let one = world.apply(command(step, jid));
+            let two = other.apply(command(step, jid));
             assert_eq!(
                 (one.applied, one.effects),
                 (two.applied, two.effects),

@@ -55,7 +55,8 @@ fn a_secret_lets_in_the_keys_that_it_was_made_for_and_no_others() {
     let secret = Secret::from_random([1; 32]);
     let command = |command| Command::Key(KeyCommand::Enrolment(command));
     let allow = |uses| {
-        let (keys, minions) = (vec![secret.public_key()], "web-*".into());
+        let keys = vec![secret.public_key()];
+        let minions = "web-*".into();
         command(EnrolmentCommand::Allow(EnrolmentRequest { keys, grain: None, minions, uses, ttl_ms: Some(60_000) }))
     };
     let redeem = |name, signed, key| {

@@ -28,7 +28,8 @@ fn current(world: &World) -> Option<FileRevision> {
 
 /// Revision `number` of `base`, made of what is current now.
 fn advance(world: &World, number: u8) -> Advance {
-    let (layer, pushed) = (commit(number), Some(commit(number + 100)));
+    let layer = commit(number);
+    let pushed = Some(commit(number + 100));
     Advance {
         tree: TREE,
         environment: Environment::base(),
@@ -102,7 +103,8 @@ fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
     for bench in Bench::both() {
         let mut world = bootstrapped(&bench);
         push(&mut world, [1]);
-        let ((jid, open), (_, late)) = (state_run(&world, 1), state_run(&world, 2));
+        let (jid, open) = state_run(&world, 1);
+        let (_, late) = state_run(&world, 2);
         world.run(open).unwrap();
         world.state.flush().unwrap();
         drop(world.state);

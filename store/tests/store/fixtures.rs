@@ -111,7 +111,8 @@ fn populated(bench: &Bench) -> World {
 
 #[test]
 fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
-    let (made, bench) = (Bench::memory(), Bench::memory());
+    let made = Bench::memory();
+    let bench = Bench::memory();
     let world = populated(&made);
     let path = here("fixtures").join("state-1.bin");
     let live = bench.dir("state").join("state-1");

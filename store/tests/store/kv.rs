@@ -166,7 +166,8 @@ fn files_are_kept_and_removed() {
 #[test]
 fn a_crash_loses_exactly_what_was_not_durable() {
     let disk = MemoryEngine::new();
-    let (log_dir, state_dir) = (Path::new("m/log"), Path::new("m/state"));
+    let log_dir = Path::new("m/log");
+    let state_dir = Path::new("m/state");
     let log = disk.open_log(log_dir).unwrap();
     let state = disk.open_state(state_dir).unwrap();
     put(log.as_ref(), Table::Log, &[("a", "1"), ("b", "1")]);

@@ -113,9 +113,11 @@ fn check(cases: u32, law: impl Fn(Vec<Move>)) {
 fn equal_histories_make_equal_bytes_on_both_engines() {
     check(24, |moves| {
         let [memory, rocks] = Bench::both();
-        let (mut one, mut two) = (World::new(&memory), World::new(&rocks));
+        let mut one = World::new(&memory);
+        let mut two = World::new(&rocks);
         for (number, step) in moves.iter().enumerate() {
-            let (first, second) = (play(&mut one, step), play(&mut two, step));
+            let first = play(&mut one, step);
+            let second = play(&mut two, step);
             assert_eq!(first.applied, second.applied);
             assert_eq!(first.effects, second.effects);
             if number % 20 == 19 {

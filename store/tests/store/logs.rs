@@ -208,7 +208,8 @@ fn a_flipped_bit_is_found_when_the_log_is_opened() {
         log.append(entries(1..=9), done(0));
         log.save_vote(b"vote".to_vec(), done(1));
         drop(log);
-        let (engine, dir) = (bench.engine.as_ref(), bench.dir("log"));
+        let engine = bench.engine.as_ref();
+        let dir = bench.dir("log");
         let reopen = || {
             Log::<Entry>::open(engine, &dir, FlushBy::Caller, StoreHealth::new())
                 .err()

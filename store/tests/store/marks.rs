@@ -71,7 +71,8 @@ fn a_log_that_is_an_older_copy_is_refused() {
 
 #[test]
 fn a_simulated_disk_that_loses_synced_groups_is_refused() {
-    let (disk, dir) = (MemoryEngine::new(), Path::new("m"));
+    let disk = MemoryEngine::new();
+    let dir = Path::new("m");
     let log = open(&disk, dir, FlushBy::Caller).unwrap();
     append(&log, 1..=5);
     let older = disk.copy();
@@ -87,7 +88,8 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
 
 #[test]
 fn after_a_power_loss_in_a_burst_the_mark_is_at_most_16_groups_behind() {
-    let (disk, dir) = (MemoryEngine::new(), Path::new("m"));
+    let disk = MemoryEngine::new();
+    let dir = Path::new("m");
     let log = open(&disk, dir, FlushBy::Thread).unwrap();
     append(&log, 1..=5);
     let older = disk.copy();
@@ -131,7 +133,8 @@ fn a_log_of_the_same_generation_must_say_the_same() {
 fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
         for bench in Bench::both() {
-            let (engine, dir) = (bench.engine.as_ref(), bench.dir("m"));
+            let engine = bench.engine.as_ref();
+            let dir = bench.dir("m");
             let steps: [&dyn Fn(&Log<Entry>, Done); 8] = [
                 &|log, done| log.append(entries(1..=10), done),
                 &|log, done| log.truncate_after(Some(7), done),
@@ -165,7 +168,8 @@ fn flip(path: &PathBuf, at: usize) {
 #[test]
 fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
     let bench = Bench::rocks();
-    let (engine, dir) = (bench.engine.as_ref(), bench.dir("m"));
+    let engine = bench.engine.as_ref();
+    let dir = bench.dir("m");
     let log = open(engine, &dir, FlushBy::Thread).unwrap();
     append(&log, 1..=5);
     drop(log);

@@ -82,7 +82,8 @@ fn reading(state: &Tables, jid: &JobId) -> Duration {
 
 /// Ticks until nothing is due, a second each; the longest tick.
 fn tick_until_forgotten(world: &mut World) -> (u32, Duration) {
-    let (mut ticks, mut longest) = (0, Duration::ZERO);
+    let mut ticks = 0;
+    let mut longest = Duration::ZERO;
     while !world.state.jobs(None, 1, false).unwrap().is_empty() {
         world.pass(1);
         let items: Vec<Item> = vec![world.item(Command::Tick)];
@@ -107,7 +108,8 @@ fn a_million_returns_come_and_go() {
     // The engine's own files of an open and the one before it: they are there at the end as well.
     drop(world.state);
     world.state = bench.state();
-    let (start, read_start) = (disk_use(&dir), reading(&world.state, &newest));
+    let start = disk_use(&dir);
+    let read_start = reading(&world.state, &newest);
 
     let begin = now();
     let mut newest = newest;
@@ -117,10 +119,12 @@ fn a_million_returns_come_and_go() {
     }
     let wrote = now().saturating_sub(begin);
     world.state.flush().unwrap();
-    let (full, read_full) = (disk_use(&dir), reading(&world.state, &newest));
+    let full = disk_use(&dir);
+    let read_full = reading(&world.state, &newest);
     assert!(full > start + 20 * jobs * u64::from(MINIONS), "{full} bytes are too few for {jobs} jobs");
 
-    let (begin, snapshots) = (now(), bench.dir("snapshots"));
+    let begin = now();
+    let snapshots = bench.dir("snapshots");
     let made =
         Snapshots::open(bench.engine.clone(), &snapshots, StoreHealth::new()).unwrap().create(&world.state).unwrap();
     let snapshot = now().saturating_sub(begin);
@@ -138,7 +142,8 @@ fn a_million_returns_come_and_go() {
     let reclaimed = now().saturating_sub(begin);
     let newest = answered(&mut world, 7);
     world.state.flush().unwrap();
-    let (end, read_end) = (disk_use(&dir), reading(&world.state, &newest));
+    let end = disk_use(&dir);
+    let read_end = reading(&world.state, &newest);
     if wanted.is_some() {
         let figures = json!({
             "name": "retention",
@@ -172,7 +177,8 @@ fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
             let jid = if slot % 5 == 3 { world.open(slot, &[1, 2]) } else { answered(&mut world, slot) };
             jids.push(jid);
         }
-        let (open, late) = (jids[3], jids[8]);
+        let open = jids[3];
+        let late = jids[8];
         let accepted = vec![(open, Ordinal(1)), (late, Ordinal(1)), (open, Ordinal(2)), (late, Ordinal(2))];
         world.run(Command::Job(JobCommand::Accept { accepted })).unwrap();
         world.pass(23 * 3600);
@@ -244,7 +250,8 @@ fn the_first_page_of_jobs_costs_the_same_however_many_there_are() {
         now().saturating_sub(begin)
     };
     let (pages, all): (Vec<_>, Vec<_>) = (0..5).map(|_| (time(100), time(5_000))).unzip();
-    let (page, all) = (pages.iter().min(), all.iter().min());
+    let page = pages.iter().min();
+    let all = all.iter().min();
     assert!(page < all, "the first page took {page:?}, all 5,000 jobs {all:?}");
     let before = world.state.jobs(None, 4_900, false).unwrap().last().unwrap().jid;
     assert_eq!(world.state.jobs(Some(before), 1_000, false).unwrap().len(), 100, "the last page is there as well");

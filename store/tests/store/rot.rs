@@ -131,7 +131,8 @@ impl Truth {
 pub fn copy_tree(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for found in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let (path, copy) = (found.path(), to.join(found.file_name()));
+        let path = found.path();
+        let copy = to.join(found.file_name());
         if path.is_dir() {
             copy_tree(&path, &copy);
         } else {
@@ -213,7 +214,8 @@ fn wish(name: &str, otherwise: usize) -> usize {
 
 #[test]
 fn whichever_bit_flips_nothing_wrong_is_served() {
-    let (flips, seed) = (wish("SALTERN_ROT_FLIPS", FLIPS) as u64, wish("SALTERN_ROT_SEED", 1) as u64);
+    let flips = wish("SALTERN_ROT_FLIPS", FLIPS) as u64;
+    let seed = wish("SALTERN_ROT_SEED", 1) as u64;
     let data = Data::new();
     assert!(verify(data.dir.path()).is_sound());
     let mut figures: BTreeMap<(String, Outcome), u32> = BTreeMap::new();
@@ -223,7 +225,8 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
             let dice = blake3::hash(format!("{seed} {} {number}", file.display()).as_bytes());
             let dice = u64::from_be_bytes(*dice.as_bytes().first_chunk().unwrap());
             let stride = len / flips.min(len);
-            let (at, bit) = (number * stride + dice % stride, (dice >> 32) as u8 % 8);
+            let at = number * stride + dice % stride;
+            let bit = (dice >> 32) as u8 % 8;
             let harm = format!("seed {seed}, bit {bit} of byte {at} of {} ({len} bytes)", file.display());
             let copy = data.copy();
             flip(&copy.path().join(&file), at, bit);

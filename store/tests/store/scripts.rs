@@ -201,15 +201,19 @@ impl Stage {
                     let (incarnation, counter) = args.take_key(name).unwrap_or("1.1").split_once('.').ok_or("I.C")?;
                     Ok(MineStamp { incarnation: incarnation.parse()?, counter: counter.parse()? })
                 };
-                let (held, stamp) = (stamp("held")?, stamp("stamp")?);
-                let (minion, function) = (Ordinal(self.ordinal(next(args)?)?), next(args)?.to_owned());
+                let held = stamp("held")?;
+                let stamp = stamp("stamp")?;
+                let minion = Ordinal(self.ordinal(next(args)?)?);
+                let function = next(args)?.to_owned();
                 let affirmed = vec![MineAffirmation { minion, function, held, stamp }];
                 Command::Mine(MineCommand::Affirm { affirmed })
             }
             "bootstrap" => bootstrap(),
             "token" => {
-                let (ttl, uses) = (args.take_key("ttl").unwrap_or("600"), args.take_key("uses").unwrap_or("1"));
-                let (ttl_ms, uses) = (ttl.parse::<u64>()? * 1000, uses.parse()?);
+                let ttl = args.take_key("ttl").unwrap_or("600");
+                let uses = args.take_key("uses").unwrap_or("1");
+                let ttl_ms = ttl.parse::<u64>()? * 1000;
+                let uses = uses.parse()?;
                 Command::Master(MasterCommand::Token { secret_hash: hash(next(args)?), ttl_ms, uses })
             }
             "draw" => {
@@ -222,13 +226,15 @@ impl Stage {
             "rotate" => Command::Secret(SecretCommand::Rotate { epoch: next(args)?.parse()?, secret_check: vec![7] }),
             "join" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
-                let (secret_hash, name) = (hash(next(args)?), next(args)?);
+                let secret_hash = hash(next(args)?);
+                let name = next(args)?;
                 let public_key = public_key(name, number);
                 Command::Master(MasterCommand::Join { secret_hash, name: name.into(), public_key })
             }
             "rejoin" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
-                let (gone, name) = (MasterId(next(args)?.parse()?), next(args)?);
+                let gone = MasterId(next(args)?.parse()?);
+                let name = next(args)?;
                 let public_key = public_key(name, number);
                 Command::Master(MasterCommand::Rejoin { gone, name: name.into(), public_key })
             }
@@ -258,7 +264,8 @@ impl Stage {
                 Command::Master(MasterCommand::MasterList { master_list })
             }
             "set" => {
-                let (name, value) = (next(args)?, next(args)?);
+                let name = next(args)?;
+                let value = next(args)?;
                 set(name, serde_json::from_str(value).unwrap_or_else(|_| value.into()))
             }
             _ => return Ok(None),

@@ -169,7 +169,8 @@ fn a_torn_snapshot_is_not_served() {
 /// A leader may send a snapshot while this master makes one of its own: the mix `crashes` met a checkpoint of which a file was gone.
 #[test]
 fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
-    let (source, target) = (Bench::rocks(), Bench::rocks());
+    let source = Bench::rocks();
+    let target = Bench::rocks();
     let manifest = snapshots(&source).create(&filled(&source, 1).state).unwrap().manifest;
     let receiving = snapshots(&target);
     let file = target.dir("snapshots").join("making.tmp").join("000007.sst");
@@ -191,7 +192,8 @@ fn what_an_interrupted_install_leaves_is_cleared_away() {
         let made = snapshots.create(&world.state).unwrap();
         drop(world);
         // Copied, not yet current: the old state stands.
-        let (from, next) = (bench.dir("snapshots").join(&made.manifest.id), bench.dir("state").join("state-2"));
+        let from = bench.dir("snapshots").join(&made.manifest.id);
+        let next = bench.dir("state").join("state-2");
         bench.engine.clone_dir(&from, &next).unwrap();
         let state = bench.state();
         assert_eq!(digest(&state), before, "{}", bench.name);
@@ -266,7 +268,8 @@ fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
 
 #[test]
 fn what_came_of_an_older_snapshot_does_not_travel_again() {
-    let (source, target) = (Bench::rocks(), Bench::rocks());
+    let source = Bench::rocks();
+    let target = Bench::rocks();
     let mut from = filled(&source, 400);
     let sending = snapshots(&source);
     let first = sending.create(&from.state).unwrap().manifest;
@@ -329,9 +332,12 @@ fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
 /// The mix `crashes` met a master that ended because its own snapshot was finished between receiving the leader's and installing it.
 #[test]
 fn an_older_snapshot_that_is_finished_later_does_not_take_the_place_of_a_newer_one() {
-    let (source, target) = (Bench::memory(), Bench::memory());
-    let (ahead, behind) = (filled(&source, 3), filled(&target, 1));
-    let (sending, own) = (snapshots(&source), snapshots(&target));
+    let source = Bench::memory();
+    let target = Bench::memory();
+    let ahead = filled(&source, 3);
+    let behind = filled(&target, 1);
+    let sending = snapshots(&source);
+    let own = snapshots(&target);
     let manifest = sending.create(&ahead.state).unwrap().manifest;
     let receiving = own.receive(manifest.clone()).unwrap();
     assert!(stream(&sending, &receiving, 1 << 20, 100));
@@ -344,8 +350,10 @@ fn an_older_snapshot_that_is_finished_later_does_not_take_the_place_of_a_newer_o
 
 #[test]
 fn a_snapshot_that_comes_twice_leaves_the_first_copy_in_place() {
-    let (source, target) = (Bench::memory(), Bench::memory());
-    let (sending, own) = (snapshots(&source), snapshots(&target));
+    let source = Bench::memory();
+    let target = Bench::memory();
+    let sending = snapshots(&source);
+    let own = snapshots(&target);
     let manifest = sending.create(&filled(&source, 1).state).unwrap().manifest;
     let marker = target.dir("snapshots").join(&manifest.id).join("marker");
     for _ in 0..2 {

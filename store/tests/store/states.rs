@@ -65,7 +65,8 @@ fn entries_come_in_order_and_without_a_gap() {
 
 #[test]
 fn grouping_entries_into_calls_does_not_show() {
-    let (one, many) = (Bench::memory(), Bench::memory());
+    let one = Bench::memory();
+    let many = Bench::memory();
     let mut single = World::new(&one);
     let mut grouped = World::new(&many);
     let jid = JobId::mint(LogicalTime::from_unix_micros(BEGIN), 0);
@@ -205,7 +206,8 @@ fn parts_of_two_answers_never_mix() {
     world.enrol(&["a"]);
     let jid = world.open(0, &[1]);
     let of = |letter: &str| parts(jid, &outcome(&letter.repeat(2 * RETURN_PART_BYTES_MAX), true));
-    let (one, two) = (of("1"), of("2"));
+    let one = of("1");
+    let two = of("2");
     world.run(record(1, one[..2].to_vec())).unwrap();
     // Another answer begins: what came of the first one goes.
     world.run(record(1, two[1..].to_vec())).unwrap();
@@ -376,7 +378,9 @@ fn one_address_leaves_places_for_the_keys_of_others() {
     let mut world = World::new(&Bench::memory());
     world.run(set("pending_keys_max", json!(10))).unwrap();
     let submit = |name: &str, source: &str| {
-        let (minion, public_key, source) = (id(name), public_key(name, 0), Some(source.to_owned()));
+        let minion = id(name);
+        let public_key = public_key(name, 0);
+        let source = Some(source.to_owned());
         Command::Key(KeyCommand::Submit { minion, public_key, source })
     };
     let refused = (0..10).find_map(|number| world.run(submit(&format!("x{number}"), "192.0.2.1")).err());

@@ -220,7 +220,8 @@ pub fn deliver(jid: JobId, accepted: u32, returned: u32) -> Command {
 
 pub fn affirm(ordinal: u32, function: &str, held: (u64, u64), stamp: (u64, u64)) -> Command {
     let stamp_of = |(incarnation, counter)| saltern_wire::mine::MineStamp { incarnation, counter };
-    let (held, stamp) = (stamp_of(held), stamp_of(stamp));
+    let held = stamp_of(held);
+    let stamp = stamp_of(stamp);
     let affirmed = vec![MineAffirmation { minion: Ordinal(ordinal), function: function.into(), held, stamp }];
     Command::Mine(MineCommand::Affirm { affirmed })
 }

@@ -314,7 +314,8 @@ mod tests {
     }
 
     fn make(master: &MemoryReplica, grant: Grant, ttl_ms: u64) {
-        let (id, public_key) = (token().id, token().public_key());
+        let id = token().id;
+        let public_key = token().public_key();
         let create = AccessCommand::Create { id, public_key, name: "ci".into(), grant, ttl_ms };
         master.apply(Command::Access(create), None).applied.expect("made");
     }

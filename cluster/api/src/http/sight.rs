@@ -32,7 +32,8 @@ impl Operator {
     }
 
     fn unseen(&self, what: &str) -> HttpError {
-        let (who, seen) = (&self.name, &self.sight);
+        let who = &self.name;
+        let seen = &self.sight;
         let message = format!("{who} may not read {what}: its targets are {seen}; ask an admin for a token that may");
         HttpError::new(ApiErrorCode::Forbidden, message)
     }
@@ -80,7 +81,8 @@ impl Operator {
             let id = value.get("id").unwrap_or(value).as_str().and_then(|id| MinionId::new(id).ok());
             id.is_some_and(|id| self.sees(&id))
         };
-        let (mut named, mut seen) = (0, 0);
+        let mut named = 0;
+        let mut seen = 0;
         for list in LISTS {
             if let Some(Value::Array(minions)) = event.data.get_mut(list) {
                 named += minions.len();

@@ -46,7 +46,8 @@ fn bearer(text: &str) -> HeaderMap {
 async fn callers_are_known_by_the_kernel_or_by_the_token() {
     let remote = Some(Caller::Remote { peer: ([127, 0, 0, 1], 5).into() });
     let local = |uid| Some(Caller::Local { uid });
-    let (none, right) = (HeaderMap::new(), bearer(&format!("Bearer {TOKEN}")));
+    let none = HeaderMap::new();
+    let right = bearer(&format!("Bearer {TOKEN}"));
     for (caller, headers, expect) in [
         (local(0), &none, Some("root")),
         (local(OWN_UID), &none, Some("uid 990")),
@@ -104,7 +105,8 @@ fn router() -> Router {
 
 async fn ask(request: Request<Body>) -> (StatusCode, HeaderMap, String) {
     let response = router().oneshot(request).await.expect("a router does not fail");
-    let (status, headers) = (response.status(), response.headers().clone());
+    let status = response.status();
+    let headers = response.headers().clone();
     let body = to_bytes(response.into_body(), 1 << 20).await.expect("a body");
     (status, headers, String::from_utf8(body.to_vec()).expect("text"))
 }
@@ -250,7 +252,8 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("master.sock");
     let unix = bind_unix(&path).await.expect("made");
-    let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let stop = CancellationToken::new();
     let rejections = patience().rejections;
     let router = Router::new().route("/livez", get(health::livez));
     tasks.spawn(serve_unix(unix, ConnectionContext::new(router, Arc::clone(&rejections), stop.clone()), tasks.clone()));
@@ -295,7 +298,8 @@ async fn the_socket_serves_its_own_user_and_stops_when_told() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("master.sock");
     let listener = bind_unix(&path).await.expect("made");
-    let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let stop = CancellationToken::new();
     let own = Authenticator::new(None, rustix::process::geteuid().as_raw());
     let who = |Extension(Operator { name, .. }): Extension<Operator>| async move { name };
     let router = Router::new().route("/who", get(who)).route_layer(from_fn_with_state(own, authorise));

@@ -135,7 +135,8 @@ pub async fn join(
 /// How many more voters may die before writes stop.
 pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
     let voters = raft.members.iter().filter(|member| member.voter);
-    let (all, reachable) = (voters.clone().count(), voters.filter(|member| member.reachable).count());
+    let all = voters.clone().count();
+    let reachable = voters.filter(|member| member.reachable).count();
     let majority = all / 2 + 1;
     u32::try_from(reachable.saturating_sub(majority)).unwrap_or(0)
 }

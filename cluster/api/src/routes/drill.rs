@@ -131,7 +131,8 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
         Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => fault.clone(),
         Fault::Cut { .. } | Fault::Slow { .. } | Fault::Disk { .. } | Fault::Clock { .. } => return,
     };
-    let (api, drill) = (Arc::clone(api), drill.clone());
+    let api = Arc::clone(api);
+    let drill = drill.clone();
     let tasks = api.tasks.clone();
     tasks.spawn(async move {
         tokio::time::sleep(ANSWER_FIRST).await;

@@ -30,7 +30,8 @@ pub async fn keep(
     }
     tracing::info!(report = %name, operator = operator.name, "the report of a drill was sent here");
     let verdict = report["verdict"].as_str().unwrap_or("no verdict");
-    let (entry, target) = (shared_name(&["report", name.as_str(), verdict]), format!("{name}: {verdict}"));
+    let entry = shared_name(&["report", name.as_str(), verdict]);
+    let target = format!("{name}: {verdict}");
     api.note_under(Some(entry), &operator, "drill.end", &target, None).await;
     api.read_in_steps(move |api, _| {
         let failed = |error: std::io::Error| {
@@ -41,7 +42,9 @@ pub async fn keep(
         };
         api.reports.keep(&name, &report).map_err(failed)?;
         let text = |key: &str| report[key].as_str().map(str::to_owned);
-        let (scenario, verdict, started) = (text("scenario"), text("verdict"), text("started"));
+        let scenario = text("scenario");
+        let verdict = text("verdict");
+        let started = text("started");
         Ok(ReportSummary { name: name.clone(), scenario, verdict, started })
     })
     .await

@@ -85,7 +85,8 @@ pub(super) fn stream<S>(
 where
     S: Stream<Item = Result<SentEvent, axum::Error>> + Send + 'static,
 {
-    let (stop, authenticator) = (api.stop.clone(), api.authenticator.clone());
+    let stop = api.stop.clone();
+    let authenticator = api.authenticator.clone();
     let over = async move {
         tokio::select! {
             () = stop.cancelled() => {}

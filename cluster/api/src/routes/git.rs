@@ -56,8 +56,10 @@ async fn serve(
     if headers.get(CONTENT_TYPE).is_none_or(|given| *given != expected) {
         return Err(HttpError::new(ApiErrorCode::Invalid, format!("the body is not {expected}: use git")));
     }
-    let (sources, pusher, tree, body) =
-        (Arc::clone(api.sources()), api.pusher(&operator), tree_of(&tree)?, reader_of(body));
+    let sources = Arc::clone(api.sources());
+    let pusher = api.pusher(&operator);
+    let tree = tree_of(&tree)?;
+    let body = reader_of(body);
     let result = match service {
         Service::UploadPack => body_of(smart::upload_pack(&sources, &pusher, tree, body).await?),
         Service::ReceivePack => {

@@ -84,7 +84,9 @@ pub async fn submit(
     }
     let function = submit.function.clone();
     let (submitted, _) = api.jobs.submit_as(operator.actor(), trace.clone(), submit, name, api.left()).await?;
-    let (jid, minions, trace) = (submitted.jid, submitted.targeted.len(), trace.as_ref().map(TraceParent::trace));
+    let jid = submitted.jid;
+    let minions = submitted.targeted.len();
+    let trace = trace.as_ref().map(TraceParent::trace);
     tracing::info!(%jid, function, minions, trace, operator = operator.name, "took a job");
     Ok(api.answer(submitted))
 }
@@ -126,7 +128,10 @@ fn named_minions(state: &Tables, glob: &str, operator: &Operator) -> Result<Roar
 /// The newest jobs that `page` asks for and that are for any of `seen`, if that is given: as many as asked for, and no more than
 /// fit. The page says where the next one begins.
 fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: usize) -> Result<JobPage, HttpError> {
-    let (mut jobs, mut bytes, mut before, mut looked_at) = (Vec::new(), 0, page.before, 0);
+    let mut jobs = Vec::new();
+    let mut bytes = 0;
+    let mut before = page.before;
+    let mut looked_at = 0;
     let mut function = page.function.as_deref().map(GlobFilter::new).transpose()?;
     loop {
         let wanted = (limit - jobs.len()).min(PAGE_STEP);

@@ -38,7 +38,8 @@ pub async fn change(
     let name = name.bind(&api, &operator, "cluster.members", &(request.change, &request.master))?;
     let answer = admin(&api, &operator).change(&request, name).await?;
     if !request.dry_run {
-        let (change, master) = (request.change, &answer.plan.name);
+        let change = request.change;
+        let master = &answer.plan.name;
         tracing::info!(%change, master, complete = answer.complete, operator = operator.name, "a change of the masters");
     }
     Ok(api.answer(answer))

@@ -238,7 +238,8 @@ impl Api {
     fn answer_to<T>(&self, asking: Option<&Asking>, value: T) -> Json<Answer<T>> {
         let state = self.consensus.tables();
         // Time first: it never claims to be later than the revision beside it.
-        let (as_of, revision) = (state.time(), state.revision());
+        let as_of = state.time();
+        let revision = state.revision();
         // What a majority confirmed for this very request is not old, whatever became of its leader since.
         let confirmed = asking.is_some_and(Asking::is_confirmed);
         let stale_ms = if confirmed { None } else { self.consensus.quorum().stale_ms };
@@ -266,7 +267,8 @@ impl Api {
         T: Send + 'static,
         F: FnOnce(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
-        let (api, asking) = (Arc::clone(self), asking());
+        let api = Arc::clone(self);
+        let asking = asking();
         let turn = self.turn_to_read().await?;
         let reading = tokio::task::spawn_blocking(move || {
             // The read goes on after its request has timed out, so it keeps its turn until it ends.

@@ -120,7 +120,8 @@ pub async fn ask(
     answer.asked.sort();
     answer.stayed.sort_by(|one, other| one.minion.cmp(&other.minion));
     if request.ask {
-        let (asked, stayed) = (answer.asked.len(), answer.stayed.len());
+        let asked = answer.asked.len();
+        let stayed = answer.stayed.len();
         let target = format!("{asked} minions to {}", request.to.as_deref().unwrap_or("another master"));
         api.note(&operator, "minion.move", &target, None).await;
         tracing::info!(asked, stayed, to = request.to, operator = operator.name, "minions are asked to move");

@@ -115,7 +115,8 @@ mod tests {
         let held = (turns.enter(0).await.expect("free"), turns.enter(0).await.expect("free"));
         let mut tasks = Vec::new();
         for client in std::iter::repeat_n(1, 500).chain([2, 3, 2, 3]) {
-            let (turns, served) = (turns.clone(), Arc::clone(&served));
+            let turns = turns.clone();
+            let served = Arc::clone(&served);
             tasks.push(tokio::spawn(async move {
                 let _place = turns.enter(client).await.expect("a line");
                 served.lock().push(client);

@@ -112,7 +112,8 @@ fn is_called_for(holders: &[MasterId], voters: &BTreeSet<MasterId>, listed: &BTr
 
 /// Has exactly those of `voters` hold shares that are in the master list, as far as they answer. Call it at the leader.
 pub async fn share_among(consensus: &Consensus, voters: &BTreeSet<MasterId>) -> Result<(), CaError> {
-    let (reachable, master_list) = (consensus.reachable(), in_place(consensus.tables())?);
+    let reachable = consensus.reachable();
+    let master_list = in_place(consensus.tables())?;
     let wanted: BTreeSet<MasterId> = voters.iter().copied().filter(|id| master_list.master(*id).is_some()).collect();
     let lost = |held: &Holders| -> BTreeSet<MasterId> {
         reachable.iter().copied().filter(|id| consensus.signer().lost_share(*id) == Some(held.number)).collect()
@@ -163,7 +164,9 @@ pub async fn share_among(consensus: &Consensus, voters: &BTreeSet<MasterId>) -> 
     }
     let Sharing { number, threshold, .. } = sharing;
     if shares.len() < usize::from(threshold) {
-        let (have, all, why) = (shares.len(), wanted.len(), failed.join("; "));
+        let have = shares.len();
+        let all = wanted.len();
+        let why = failed.join("; ");
         return Err(CaError::Unavailable(format!(
             "{have} of {all} masters hold their new share of the CA's key, {threshold} are needed ({why})"
         )));
@@ -326,7 +329,8 @@ pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, 
     }
 
     let share = Share::add_up(&parts);
-    let (shares, bytes) = (Arc::clone(consensus.signer().shares()), share.to_bytes());
+    let shares = Arc::clone(consensus.signer().shares());
+    let bytes = share.to_bytes();
     let in_force = custody.holders.number;
     let keep = move || keep_share(&shares, in_force, number, &bytes);
     let kept = consensus.group().machine().disk_work().run(keep).await;
@@ -395,7 +399,8 @@ pub fn check_own_share(consensus: &Consensus) {
 /// Erases shares that are in force no more.
 pub async fn forget_old(consensus: &Consensus) {
     let Ok(custody) = custody(consensus) else { return };
-    let (shares, number) = (Arc::clone(consensus.signer().shares()), custody.holders.number);
+    let shares = Arc::clone(consensus.signer().shares());
+    let number = custody.holders.number;
     let forgotten = consensus.group().machine().disk_work().run(move || shares.retain(&|held| held >= number)).await;
     if let Err(error) = forgotten.and_then(|forgotten| forgotten) {
         tracing::warn!(%error, "an old share of the CA's key is still on the disk; trying again");

@@ -78,7 +78,8 @@ impl Consensus {
             }
         };
         if is_due {
-            let (name, reason) = (words(name), words(&failure.message));
+            let name = words(name);
+            let reason = words(&failure.message);
             tracing::warn!(who, name, reason, "refused a machine that wants to be a master");
             let actor = Actor { name: who, role: Role::Viewer, token: None };
             self.note_refusal(actor, action.to_owned(), name, reason).await;

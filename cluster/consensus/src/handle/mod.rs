@@ -351,8 +351,10 @@ impl Consensus {
     pub fn quorum(&self) -> Quorum {
         let leading = self.0.group.leading();
         // In this order: what is current now may be so only since a gap that the beginning tells of.
-        let (current, heard) = (self.0.group.current(), self.0.group.heard());
-        let (now, heard_ago) = (self.0.clock.monotonic(), self.quorum_age(leading));
+        let current = self.0.group.current();
+        let heard = self.0.group.heard();
+        let now = self.0.clock.monotonic();
+        let heard_ago = self.quorum_age(leading);
         let contact = heard_ago < self.lease();
         let heard = if leading.is_self {
             Sound::Leads { settled: leading.is_settled, acknowledged: now.saturating_sub(heard_ago) }

@@ -106,7 +106,9 @@ impl Caller {
         slot.connection = None;
         let place = mesh.place(self.channel);
         let dialling = slot.dialling.get_or_insert_with(|| {
-            let (mesh, to, channel) = (Arc::clone(mesh), self.to, self.channel);
+            let mesh = Arc::clone(mesh);
+            let to = self.to;
+            let channel = self.channel;
             // It ends by itself, whether or not a caller still waits.
             place.spawn(async move { mesh.open(to, channel, within.max(DIAL_WITHIN)).await })
         });

@@ -147,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_few_slow_probes_of_a_restarted_master_do_not_hide_a_full_measurement() {
-        let (own, peer) = (MasterId(1), MasterId(2));
+        let own = MasterId(1);
+        let peer = MasterId(2);
         let mut latencies = Latencies::default();
         (0..=SAMPLES_MIN).for_each(|_| latencies.handle_round_trip(peer, Some(100)));
         let link = Latency { to: own, round_trip: RoundTrip { p50_us: 101, p99_us: 101, count: 3 }, reachable: true };

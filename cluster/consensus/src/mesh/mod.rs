@@ -105,7 +105,9 @@ impl Mesh {
 
     /// The same, with the tasks of its connections at `places`.
     pub fn at(transport: Arc<dyn MeshTransport>, places: Option<Places>) -> Arc<Self> {
-        let (addresses, members, callers) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let addresses = Mutex::default();
+        let members = Mutex::default();
+        let callers = Mutex::default();
         Arc::new(Self { transport, addresses, members, callers, places })
     }
 

@@ -86,7 +86,9 @@ async fn accept_all(
         };
         match accepted {
             Ok((from, link)) if service.admits(from) || service.hears_out(from) => {
-                let (service, look, stop) = (Arc::clone(&service), Arc::clone(&look), stop.clone());
+                let service = Arc::clone(&service);
+                let look = Arc::clone(&look);
+                let stop = stop.clone();
                 let elsewhere = answer_on.clone().map(|runtime| Elsewhere { runtime, tasks: tasks.clone() });
                 tasks.spawn(async move {
                     tokio::select! {
@@ -224,7 +226,8 @@ async fn answer_all(from: MasterId, link: Link, service: Arc<dyn MeshService>, o
                     continue;
                 }
             };
-            let (service, replies) = (Arc::clone(&service), replies.clone());
+            let service = Arc::clone(&service);
+            let replies = replies.clone();
             // A probe is there to tell how long a heartbeat takes.
             let others = others.as_ref().filter(|_| !matches!(body, Request::Raft(_) | Request::Probe));
             let answer = async move {

@@ -172,7 +172,9 @@ async fn handshake_all(
             }
         };
         let Some(unproven) = limiter.enter(from.ip()) else { continue };
-        let (mesh, accepted, failed) = (mesh.clone(), accepted.clone(), failed.clone());
+        let mesh = mesh.clone();
+        let accepted = accepted.clone();
+        let failed = failed.clone();
         tokio::spawn(async move {
             let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
             let shaken = tokio::select! {

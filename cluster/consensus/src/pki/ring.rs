@@ -141,7 +141,8 @@ impl Keyring {
 
     /// Writes everything into a directory that is being made. What another master left there goes.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
-        let (kept, path) = (self.kept.lock().clone(), dir.join(self.file));
+        let kept = self.kept.lock().clone();
+        let path = dir.join(self.file);
         if kept.is_empty() { disk.remove(&path) } else { disk.replace(&path, render(&kept).as_bytes()) }
     }
 
@@ -274,7 +275,8 @@ mod tests {
     fn shares_of_before_are_gone_from_the_disk_as_well() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk: Arc<dyn Disk> = Arc::new(saltern_pubsub::disk::SystemDisk);
-        let (first, second) = (Share::whole(&secret(1)), Share::whole(&secret(2)));
+        let first = Share::whole(&secret(1));
+        let second = Share::whole(&secret(2));
         let ring = Keyring::of_shares(Some((1, &first)));
         ring.store(&*disk, dir.path()).expect("written");
         ring.keep_in(Arc::clone(&disk), dir.path());

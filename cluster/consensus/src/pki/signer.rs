@@ -151,10 +151,13 @@ impl Signable {
         match self {
             Self::Certificate(master) => Ok(Signed::message(&certificate_of(state, *master)?)),
             Self::Tls(master) => {
-                let (master_list, ca) = (in_place(state)?, ca_of(state)?);
+                let master_list = in_place(state)?;
+                let ca = ca_of(state)?;
                 let record =
                     master_list.master(*master).ok_or_else(|| CaError::Rejected(format!("the master list does not name {master}")))?;
-                let (cluster, public_key, endpoints) = (master_list.cluster, &record.public_key, &record.endpoints);
+                let cluster = master_list.cluster;
+                let public_key = &record.public_key;
+                let endpoints = &record.endpoints;
                 let bearer = Bearer { cluster, master: *master, public_key, endpoints };
                 bearer.tls_message(&ca).map_err(|error| CaError::Rejected(error.to_string()))
             }
@@ -185,7 +188,8 @@ pub fn certificate_of(state: &Tables, master: MasterId) -> Result<Certificate, C
     let master_list = in_place(state)?;
     let joined = state.masters()?.into_iter().find(|row| row.master == master);
     let row = joined.ok_or_else(|| CaError::Rejected(format!("no master has the id {master}")))?;
-    let (cluster, generation) = (master_list.cluster, master_list.generation);
+    let cluster = master_list.cluster;
+    let generation = master_list.generation;
     Ok(Certificate { cluster, master, name: row.name, public_key: row.public_key, generation })
 }
 

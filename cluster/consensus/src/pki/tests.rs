@@ -97,7 +97,8 @@ async fn meet(
 #[tokio::test]
 async fn masters_of_one_cluster_know_each_other() {
     let ca = authority(1);
-    let (one, two) = (credentials(&ca, 1), credentials(&ca, 2));
+    let one = credentials(&ca, 1);
+    let two = credentials(&ca, 2);
     let server = tls::mesh_server(&one).expect("server");
     let client = tls::mesh_client(&two).expect("client");
     let name = tls::mesh_name(&two, MasterId(1)).expect("name");
@@ -107,7 +108,8 @@ async fn masters_of_one_cluster_know_each_other() {
 #[tokio::test]
 async fn another_master_of_the_cluster_is_not_the_wanted_one() {
     let ca = authority(1);
-    let (one, two) = (credentials(&ca, 1), credentials(&ca, 2));
+    let one = credentials(&ca, 1);
+    let two = credentials(&ca, 2);
     let server = tls::mesh_server(&one).expect("server");
     let client = tls::mesh_client(&two).expect("client");
     let refused = meet(server, client, tls::mesh_name(&two, MasterId(3)).expect("name")).await;
@@ -172,8 +174,10 @@ fn a_certificate_names_one_master_of_one_cluster() {
 
 #[test]
 fn what_is_signed_elsewhere_makes_the_same_certificate() {
-    let (ca, one) = (authority(1), credentials(&authority(1), 1));
-    let (public_key, endpoints) = (one.identity.public_key(), one.endpoints.clone());
+    let ca = authority(1);
+    let one = credentials(&authority(1), 1);
+    let public_key = one.identity.public_key();
+    let endpoints = one.endpoints.clone();
     let bearer = Bearer { cluster: CLUSTER, master: MasterId(1), public_key: &public_key, endpoints: &endpoints };
     let message = bearer.tls_message(&ca.public_key()).expect("worked out");
     let signature = ca.key().sign_alone(&message);
@@ -263,7 +267,8 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
     let authority = authority(1);
     let mesh_of = |master| {
         let credentials = Arc::new(credentials(&authority, master));
-        let (client, server) = (tls::mesh_client(&credentials), tls::mesh_server(&credentials));
+        let client = tls::mesh_client(&credentials);
+        let server = tls::mesh_server(&credentials);
         TlsMesh::new(
             Arc::new(client.expect("client")),
             Arc::new(server.expect("server")),

@@ -79,7 +79,8 @@ struct Queues {
 impl Queues {
     /// The next batch, as soon as there is anything; `None` once every sender is dropped.
     async fn next(&mut self) -> Option<Vec<Waiting>> {
-        let (mut batch, mut rest) = (Vec::new(), Vec::new());
+        let mut batch = Vec::new();
+        let mut rest = Vec::new();
         tokio::select! {
             biased;
             first = self.control.recv() => batch.push(first?),

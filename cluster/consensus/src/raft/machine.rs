@@ -181,7 +181,8 @@ impl Machine {
     pub(super) fn announce(&self, proposal: &Proposal) {
         let Command::Job(JobCommand::Open { job }) = &proposal.command else { return };
         let Ok(jid) = job.peek().map(|job| job.jid) else { return };
-        let (revision, time) = (self.state.revision(), self.state.time());
+        let revision = self.state.revision();
+        let time = self.state.time();
         let effects = vec![Effect::JobOpened { job: job.clone(), jid }];
         let entry = AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
         self.subscribers.send(&[Arc::new(entry)]);
@@ -190,7 +191,9 @@ impl Machine {
     /// Replaces the state by a snapshot, and returns the entry that says so.
     fn install(&self, files: &Files) -> Result<Vec<Arc<AppliedEntry>>, StoreError> {
         self.snapshots.install(&self.state, files)?;
-        let (revision, time, effects) = (self.state.revision(), self.state.time(), vec![Effect::Replaced]);
+        let revision = self.state.revision();
+        let time = self.state.time();
+        let effects = vec![Effect::Replaced];
         let replaced = AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
         Ok(self.subscribers.notify_observers(vec![replaced]))
     }
@@ -247,7 +250,8 @@ fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
 
 /// Cuts what is ready into batches of bounded size, at least one entry each.
 fn pieces(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Types>>> {
-    let (mut pieces, mut bytes) = (Vec::<Vec<_>>::new(), 0_usize);
+    let mut pieces = Vec::<Vec<_>>::new();
+    let mut bytes = 0_usize;
     for (entry, responder) in ready {
         let len = logged(&entry).map_or(0, Logged::len);
         bytes += len;
@@ -313,7 +317,8 @@ impl RaftSnapshotBuilder<Types> for Machine {
         loop {
             // It costs room before the log that it covers gives some back.
             self.space.wait_for(Level::Low).await;
-            let (state, snapshots) = (Arc::clone(&self.state), Arc::clone(&self.snapshots));
+            let state = Arc::clone(&self.state);
+            let snapshots = Arc::clone(&self.snapshots);
             match self.disk_work.run(move || snapshots.create(&state)).await? {
                 Ok(files) => return Self::offer(files),
                 // An error would end the core, and nothing is lost without this snapshot: the log is kept meanwhile.

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn the_longest_heartbeat_is_remembered_for_a_while() {
-        let (meters, second) = (Meters::default(), Duration::from_secs(1));
+        let meters = Meters::default();
+        let second = Duration::from_secs(1);
         let longest = |at: u32| meters.read(second * at).heartbeat_longest;
         meters.answered(second, Duration::from_millis(9));
         meters.answered(second * 2, Duration::from_millis(3));

@@ -51,7 +51,8 @@ impl MetricsView {
     pub(super) fn follow(raft: &Raft) -> Self {
         let mut metrics = raft.metrics();
         let copied = Arc::new(ArcSwap::from_pointee(metrics.borrow_watched().clone()));
-        let (copy, (tell, changed)) = (Arc::clone(&copied), watch::channel(()));
+        let copy = Arc::clone(&copied);
+        let (tell, changed) = watch::channel(());
         let (tell_of_leader, leader_changed) = watch::channel(());
         // Ends with the core.
         tokio::spawn(async move {

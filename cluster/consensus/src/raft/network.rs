@@ -142,8 +142,10 @@ impl Network {
         rpc: AppendEntriesRequest<Types>,
         interval: Duration,
     ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
-        let (mesh, to, clock, meters) =
-            (Arc::clone(&self.mesh), self.to, Arc::clone(&self.clock), Arc::clone(&self.meters));
+        let mesh = Arc::clone(&self.mesh);
+        let to = self.to;
+        let clock = Arc::clone(&self.clock);
+        let meters = Arc::clone(&self.meters);
         let matching = rpc.prev_log_id.clone();
         // A task of its own, so that the heartbeat is still measured if openraft cancels the call.
         let beat = tokio::spawn(async move {
@@ -171,7 +173,8 @@ impl Network {
     ) -> Result<Vote, StreamingError<Types>> {
         let finish = RaftCall::SnapshotFinish { vote: pack(vote), meta: pack(&snapshot.meta) };
         let Self { to, mesh, machine, clock, meters, .. } = self;
-        let (files, pace) = (&snapshot.snapshot, Mutex::default());
+        let files = &snapshot.snapshot;
+        let pace = Mutex::default();
         let shipped = Shipment { to: *to, mesh, machine, clock, meters, files, pace }.ship(finish).await;
         let bytes = shipped.map_err(|error| match error {
             ShipError::Mesh(error) => stream_error(call_error(&error)),
@@ -202,7 +205,8 @@ impl RaftNetworkV2<Types> for Network {
     {
         Box::pin(async move {
             if self.is_heartbeat {
-                let (network, interval) = (&*self, option.hard_ttl());
+                let network = &*self;
+                let interval = option.hard_ttl();
                 let beats: BoxStream<'s, _> = Box::pin(input.then(move |rpc| network.beat(rpc, interval)));
                 return Ok(beats);
             }

@@ -59,7 +59,8 @@ impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
         let mut append = self.next_needed().await?;
         let Some(commit) = append.leader_commit.as_ref().map(|commit| commit.index()) else { return Some(append) };
         let another_follows = append.entries.last().is_some_and(|last| last.log_id.index() > commit);
-        let ((sent, sent_at), now) = (self.commit_sent, self.clock.monotonic());
+        let (sent, sent_at) = self.commit_sent;
+        let now = self.clock.monotonic();
         let is_due = commit >= sent + COMMIT_STEP || now >= sent_at + COMMIT_STEP_WITHIN;
         if self.followed_closely >= BURST && another_follows && !is_due {
             append.leader_commit = None;

@@ -86,7 +86,8 @@ impl RestartGuard {
         }
         let peers = PeerLogs { pending: voters.clone(), ..PeerLogs::default() };
         let guard = Arc::new(Self { peers: Mutex::new(Some(peers)), clock });
-        let (running, raft) = (Arc::clone(&guard), raft.clone());
+        let running = Arc::clone(&guard);
+        let raft = raft.clone();
         // Ends when this master has caught up, or with the core.
         tokio::spawn(async move {
             // A pre-vote changes nothing, and every version answers it with the end of its log.
@@ -210,7 +211,8 @@ mod tests {
 
     #[test]
     fn a_longer_log_is_preferred_while_its_voter_is_heard_but_not_for_ever() {
-        let (mut peers, shorter) = (answered(), entry(5, 89));
+        let mut peers = answered();
+        let shorter = entry(5, 89);
         assert!(!peers.may_elect(Some(&shorter), START) && !peers.may_elect(Some(&entry(4, 200)), START));
         assert!(peers.may_elect(Some(&shorter), HEARD_FOR), "the voter has died");
         peers.handle_answer(MasterId(1), Some(entry(5, 90)), HEARD_FOR);

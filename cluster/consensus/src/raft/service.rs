@@ -57,7 +57,8 @@ impl RaftService {
         leader_contact: Arc<LeaderContact>,
         guard: Arc<RestartGuard>,
     ) -> Self {
-        let (snapshots, disk_work) = (Arc::clone(machine.snapshots()), machine.disk_work().clone());
+        let snapshots = Arc::clone(machine.snapshots());
+        let disk_work = machine.disk_work().clone();
         let space = machine.space().clone();
         let receiving = Mutex::default();
         Self { raft, metrics_view, snapshots, disk_work, space, meters, receiving, leader_contact, guard }
@@ -155,11 +156,13 @@ impl RaftService {
 
     async fn begin(&self, from: MasterId, manifest: Vec<u8>) -> Result<Response, String> {
         let manifest = Manifest::decode(&manifest).map_err(text)?;
-        let (room, bytes) = (self.space.room(), manifest.files.iter().map(|file| file.len).sum::<u64>());
+        let room = self.space.room();
+        let bytes = manifest.files.iter().map(|file| file.len).sum::<u64>();
         if room.free_bytes.saturating_sub(bytes) < room.reserve_bytes / 2 {
             return Err(format!("a snapshot of {bytes} bytes does not fit: {room}"));
         }
-        let (id, all) = (manifest.id.clone(), manifest.bytes());
+        let id = manifest.id.clone();
+        let all = manifest.bytes();
         let snapshots = Arc::clone(&self.snapshots);
         let begin = move || {
             let receiving = snapshots.receive(manifest)?;

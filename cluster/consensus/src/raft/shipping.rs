@@ -93,7 +93,8 @@ impl Shipment<'_> {
     async fn send_file(&self, file: String, mut offset: u64) -> Result<(), ShipError> {
         loop {
             let snapshots = Arc::clone(self.machine.snapshots());
-            let (id, name) = (self.files.manifest.id.clone(), file.clone());
+            let id = self.files.manifest.id.clone();
+            let name = file.clone();
             let read = move || snapshots.read_chunk(&id, &name, offset, SNAPSHOT_CHUNK_BYTES_MAX);
             let data = self.machine.disk_work().run(read).await??;
             let len = data.len();
@@ -155,7 +156,9 @@ mod tests {
 
     #[test]
     fn no_more_goes_than_the_rate_allows() {
-        let (mut pace, mut now, mut sent) = (Pace::default(), Duration::from_secs(100), 0);
+        let mut pace = Pace::default();
+        let mut now = Duration::from_secs(100);
+        let mut sent = 0;
         while now < Duration::from_secs(110) {
             match pace.take(now, 4 * MIB, MIB) {
                 None => sent += 1,

@@ -26,7 +26,8 @@ pub(super) async fn run(raft: Raft, metrics: MetricsView, contact: Arc<LeaderCon
     let election = Duration::from_millis(raft.config().election_timeout_min);
     // openraft counts a follower's election timeout from the end of this.
     let leader_lease = Duration::from_millis(raft.config().election_timeout_max);
-    let (mut last_log, mut idle_beats) = (None, 0_u32);
+    let mut last_log = None;
+    let mut idle_beats = 0_u32;
     let mut leader_changes = metrics.leader_changes();
     loop {
         let leading = metrics.leading();

@@ -84,7 +84,9 @@ impl Kind for Deliveries {
 
     /// Called right before a batch is proposed. An acceptance beside its own whole answer says nothing more.
     fn command(items: Vec<Delivery>) -> Command {
-        let (mut accepted, mut returns, mut answered) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut accepted = Vec::new();
+        let mut returns = Vec::new();
+        let mut answered = BTreeSet::new();
         for item in items {
             match item {
                 Delivery::Accepted(jid, ordinal) => accepted.push((jid, ordinal)),

@@ -110,7 +110,8 @@ impl Inbox {
     /// Records parts of returns; one verdict a part, in order, and a revision that holds them all.
     pub async fn record(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, LogIndex), CallError> {
         if planted::is(Planted::ReturnAckedBeforeCommit) {
-            let (inbox, early) = (self.clone(), vec![Recorded::Committed; parts.len()]);
+            let inbox = self.clone();
+            let early = vec![Recorded::Committed; parts.len()];
             tokio::spawn(async move { inbox.commit(asker, parts).await });
             return Ok((early, self.replica.revision()));
         }
@@ -143,7 +144,8 @@ impl Inbox {
         let mut revision = self.replica.revision();
         let mut left = reports;
         for attempt in 0..=AFFIRM_ATTEMPTS {
-            let (mut same, mut news) = (Vec::new(), Vec::new());
+            let mut same = Vec::new();
+            let mut news = Vec::new();
             for report in left {
                 match self.compare(asker.ordinal, &report)? {
                     Compared::Old => {}

@@ -278,7 +278,8 @@ async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
     let soon = Asker { ordinal, deadline: scene.master.clock().monotonic() + Duration::from_millis(50) };
     let calls = jobs.iter().map(|jid| scene.inbox.record(soon, returned(*jid, "x")));
     let outcomes = futures::future::join_all(calls).await;
-    let (mut unknown, mut refused) = (0, 0);
+    let mut unknown = 0;
+    let mut refused = 0;
     for outcome in outcomes {
         match outcome.expect_err("nothing moves") {
             CallError::Unknown => unknown += 1,
@@ -307,7 +308,8 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
     let jid = scene.open(1, &minions);
     scene.master.stall();
     let part = |body: usize| ReturnPart { jid, part: 0, parts: 1, digest: [0; 32], body: vec![0; body] };
-    let (mut flood, mut refused) = (Vec::new(), 0);
+    let mut flood = Vec::new();
+    let mut refused = 0;
     for _ in 0..400 {
         let mut call = Box::pin(scene.inbox.record(asker(minions[0]), vec![part(256 * 1024)]));
         match futures::poll!(&mut call) {

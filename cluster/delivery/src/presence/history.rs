@@ -65,7 +65,8 @@ impl History {
             };
             match heard {
                 Ok(change) => {
-                    let (at, state) = (replica.now(), Arc::clone(replica.tables()));
+                    let at = replica.now();
+                    let state = Arc::clone(replica.tables());
                     let mut steps = self.lock();
                     steps.note(&change, at);
                     if steps.0.len() as u64 > state.counts().accepted {

@@ -57,8 +57,10 @@ mod tests {
 
     #[test]
     fn what_is_asked_twice_within_a_moment_is_asked_once() {
-        let (mut dispatched, second) = (Dispatched::default(), Duration::from_secs(1));
-        let (a, b) = (SessionId(1), SessionId(2));
+        let mut dispatched = Dispatched::default();
+        let second = Duration::from_secs(1);
+        let a = SessionId(1);
+        let b = SessionId(2);
         let to = Some(MasterId(3));
         assert!(dispatched.is_new(a, to, second));
         assert!(!dispatched.is_new(a, to, 2 * second));

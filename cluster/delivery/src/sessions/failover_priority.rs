@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn it_ends_with_the_last_that_was_told_and_does_not_come_again_at_once() {
-        let (failover_priority, at) = (FailoverPriority::default(), Duration::from_secs);
+        let failover_priority = FailoverPriority::default();
+        let at = Duration::from_secs;
         failover_priority.begin(WORTH - 1, at(1));
         assert!(!failover_priority.is_on(at(1)), "a few need no room");
         failover_priority.begin(WORTH, at(1));

@@ -83,7 +83,8 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
 async fn sign(replica: &dyn Replica, tree: &NonceTree) -> Result<Signed<Newest>, String> {
     let master_list = replica.tables().master_list().ok_or("there is no cluster yet")?;
     let master_list = master_list.peek().map_err(|error| error.to_string())?;
-    let (cluster, master_list) = (master_list.cluster, (master_list.generation, master_list.version));
+    let cluster = master_list.cluster;
+    let master_list = (master_list.generation, master_list.version);
     let age_seconds_max = replica.tables().settings().auth_max_stale_seconds;
     let newest = Newest { cluster, master_list, nonces: tree.root(), age_seconds_max };
     let signature = replica.sign(&Signable::Newest(newest.clone())).await.map_err(|error| error.to_string())?;

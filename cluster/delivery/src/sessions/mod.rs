@@ -568,7 +568,8 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
         caller.turn_away(slot, within).await?;
         return Ok(None);
     }
-    let (entropy, clock) = (shared.io.entropy.as_ref(), shared.io.clock.as_ref());
+    let entropy = shared.io.entropy.as_ref();
+    let clock = shared.io.clock.as_ref();
     // An admitted minion gets a longer timeout: starting again costs both sides more than waiting.
     let served = caller.serve(&shared.credentials, entropy, clock, within * PATIENCE).await;
     let took = served.as_ref().ok().map(|served| {

@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn a_fleet_that_answers_late_is_let_in_more_slowly_and_one_slow_minion_changes_nothing() {
-        let (mut pace, on_time) = (Pace::new(COST, 2), Duration::ZERO);
+        let mut pace = Pace::new(COST, 2);
+        let on_time = Duration::ZERO;
         let mut look = |waited: &[Duration]| {
             waited.iter().for_each(|waited| pace.handle_worked(COST, Some(*waited)));
             pace.handle_lateness(on_time);

@@ -120,7 +120,8 @@ async fn watch(consensus: &Consensus, sessions: &Sessions) {
         let missed_probe = consensus.missed_probe();
         let mut listed = consensus.mesh().listed();
         listed.remove(&consensus.id());
-        let (sure, now) = (consensus.quorum().contact, consensus.clock().monotonic());
+        let sure = consensus.quorum().contact;
+        let now = consensus.clock().monotonic();
         let steps = peers.handle_look(&listed, &consensus.answering(), sure, now);
         let asked = steps.iter().filter_map(|step| match step {
             Step::Ask(id) => Some(async move { (*id, answers(consensus, *id).await) }),
@@ -166,7 +167,8 @@ fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
 async fn call_home(consensus: &Consensus, sessions: &Sessions) {
     let mut asked: BTreeMap<PublicKey, Duration> = BTreeMap::new();
     let mut last = consensus.clock().monotonic();
-    let (mut budget, mut called) = (0.0_f64, 0);
+    let mut budget = 0.0_f64;
+    let mut called = 0;
     loop {
         consensus.next_period(if called > 0 { LOOK_EVERY } else { period::IDLE }).await;
         let now = consensus.clock().monotonic();
@@ -186,7 +188,8 @@ async fn call_home(consensus: &Consensus, sessions: &Sessions) {
         // Whole minions: the rest is for the next look.
         let due = standby::homecoming(&standbys, &asked, after, budget as usize, now);
         for (key, standby) in standbys.iter().filter(|(key, _)| due.contains(key)) {
-            let (to, reason) = (Some(consensus.id()), MoveReason::Failback);
+            let to = Some(consensus.id());
+            let reason = MoveReason::Failback;
             standby.send_queue.push(Arc::new(ToMinion::Move { to, reason, within_ms: HOME_WITHIN_MS }));
             asked.insert(*key, now);
             budget -= 1.0;
@@ -212,7 +215,9 @@ mod tests {
 
     #[test]
     fn a_master_that_misses_a_probe_is_asked_once_more_before_its_minions_are_told() {
-        let (mut peers, all, at) = (Peers::default(), set(&[A, B]), Duration::from_secs);
+        let mut peers = Peers::default();
+        let all = set(&[A, B]);
+        let at = Duration::from_secs;
         assert_eq!(peers.handle_look(&all, &set(&[]), true, at(0)), [], "never seen well: not missed");
         assert_eq!(peers.handle_look(&all, &all, true, at(1)), []);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(2)), [Step::Ask(A)]);
@@ -232,7 +237,9 @@ mod tests {
 
     #[test]
     fn a_master_that_is_itself_cut_off_says_nothing_of_others() {
-        let (mut peers, all, at) = (Peers::default(), set(&[A, B]), Duration::from_secs);
+        let mut peers = Peers::default();
+        let all = set(&[A, B]);
+        let at = Duration::from_secs;
         peers.handle_look(&all, &all, true, at(1));
         assert_eq!(peers.handle_look(&all, &set(&[]), false, at(2)), [Step::Ask(A), Step::Ask(B)]);
         peers.handle_asked(A, false);

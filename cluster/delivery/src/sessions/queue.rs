@@ -104,7 +104,9 @@ impl Queue {
     /// What it is like now.
     pub fn read(&self) -> QueueState {
         let state = self.state.lock();
-        let (rate, burst, cost) = (state.slots.rate(), state.burst, state.pace.cost());
+        let rate = state.slots.rate();
+        let burst = state.burst;
+        let cost = state.pace.cost();
         QueueState { rate, burst, cost, waiting: state.slots.waiting(), counts: state.slots.counts() }
     }
 
@@ -143,7 +145,8 @@ impl Queue {
 
 /// What this side's part of a handshake takes here: the shortest of a few, because what disturbs one of them makes it longer.
 fn try_handshakes(io: &Io, credentials: &MasterCredentials) -> Duration {
-    let (minion, entropy) = (Identity::from_seed(draw(io.entropy.as_ref())), io.entropy.as_ref());
+    let minion = Identity::from_seed(draw(io.entropy.as_ref()));
+    let entropy = io.entropy.as_ref();
     let Ok(id) = MinionId::new("this-master-itself") else { return Duration::ZERO };
     let expectation = Expectation { ca: credentials.ca.fingerprint(), cluster: None, generation_min: 0 };
     let attempt = || {

@@ -83,7 +83,9 @@ impl SendQueue {
         let (queue, drain) = mpsc::channel(QUEUE_MAX);
         let bytes: Arc<AtomicUsize> = Arc::default();
         let drain = QueueReceiver { queue: drain, bytes: Arc::clone(&bytes) };
-        let (overflowed, recheck, farewell) = (AtomicBool::new(false), Notify::new(), OnceLock::new());
+        let overflowed = AtomicBool::new(false);
+        let recheck = Notify::new();
+        let farewell = OnceLock::new();
         (Self(Arc::new(QueueStatus { queue, bytes, overflowed, recheck, ended, farewell })), drain)
     }
 
@@ -406,7 +408,8 @@ impl Roster {
     pub fn counts(&self) -> Counts {
         let table = self.table.lock();
         let count = |len: usize| cast::saturating::<u64>(len);
-        let (attached, accepted) = (count(table.by_key.len()), count(table.accepted.len()));
+        let attached = count(table.by_key.len());
+        let accepted = count(table.accepted.len());
         Counts { attached, accepted, standby: count(table.standbys.len()) }
     }
 }
@@ -511,7 +514,8 @@ mod tests {
     async fn what_waits_is_bounded_in_bytes_and_what_was_read_makes_room() {
         let large = |bytes: usize| {
             let stamp = MineStamp { incarnation: 1, counter: 1 };
-            let (minion, function) = (MinionId::new("web-1").expect("an id"), "f".into());
+            let minion = MinionId::new("web-1").expect("an id");
+            let function = "f".into();
             let entry = MineEntry { minion, function, value: "x".repeat(bytes).into(), stamp, readers: None };
             let result = Ok(Answer::Mine(vec![entry]));
             Arc::new(ToMinion::Reply { sequence: 1, revision: LogIndex(1), result })

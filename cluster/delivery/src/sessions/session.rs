@@ -327,7 +327,9 @@ impl Reader<'_> {
             && !self.role.is_standby()
         {
             self.seating = true;
-            let (shared, who, left) = (Arc::clone(self.shared), Arc::clone(self.who), self.left);
+            let shared = Arc::clone(self.shared);
+            let who = Arc::clone(self.who);
+            let left = self.left;
             self.work.push(async move { Done::Seated(seat(&shared, &who, ordinal, left).await) }.boxed());
         }
     }
@@ -340,7 +342,8 @@ impl Reader<'_> {
     /// Shows the truth a key that it does not hold.
     fn submit(&mut self) {
         let now = self.shared.io.clock.monotonic();
-        let (source, network) = (source_of(&self.who.peer), network_of(&self.who.peer));
+        let source = source_of(&self.who.peer);
+        let network = network_of(&self.who.peer);
         if let Some(reason) = full(self.shared.replica.as_ref(), &self.who.minion, network.as_ref()) {
             self.shared.rejections.refuse_of(Reason::PendingKeys, source);
             return self.end(&reason, FULL_RETRY_AFTER_MS);
@@ -349,9 +352,11 @@ impl Reader<'_> {
             self.shared.rejections.refuse_of(Reason::StrangerRate, source);
             return self.end("too many new keys at once", RETRY_AFTER_MS);
         }
-        let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
+        let shared = Arc::clone(self.shared);
+        let who = Arc::clone(self.who);
         let submit = async move {
-            let (minion, public_key) = (who.minion.clone(), who.public_key);
+            let minion = who.minion.clone();
+            let public_key = who.public_key;
             let key = KeyCommand::Submit { minion, public_key, source: network };
             settle(shared.replica.propose(ProposeRequest::control(Command::Key(key))).await).map(|_| ())
         };
@@ -421,7 +426,8 @@ impl Reader<'_> {
             ToMaster::Enrol(_) if self.enrolled || self.told != Some(KeyStatus::Pending) => {}
             ToMaster::Enrol(proofs) => {
                 self.enrolled = true;
-                let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
+                let shared = Arc::clone(self.shared);
+                let who = Arc::clone(self.who);
                 let work = async move { redeem(&shared, &who.minion, &who.public_key, &proofs, &who.send_queue).await };
                 self.work.push(work.map(|()| Done::Called).boxed());
             }
@@ -465,7 +471,8 @@ impl Reader<'_> {
         if std::mem::replace(&mut self.proving, true) {
             return;
         }
-        let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
+        let shared = Arc::clone(self.shared);
+        let who = Arc::clone(self.who);
         let prove = async move {
             if let Some(proof) = shared.prover.prove(nonce).await {
                 tell_master_list(&shared, &who);
@@ -522,7 +529,8 @@ impl Reader<'_> {
             return refuse(refusal);
         }
         let charge = if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
-        let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
+        let shared = Arc::clone(self.shared);
+        let who = Arc::clone(self.who);
         let timeout = Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
         let read_ahead = matches!(call, Call::Files(FileCall::Read(_))).then(|| Arc::clone(&self.read_ahead));
         let answer = async move {

@@ -92,7 +92,8 @@ pub(super) async fn startup(
     agent: u64,
     startup: Startup,
 ) -> Result<(Answer, LogIndex), CallError> {
-    let (state, submit) = (shared.replica.tables(), submission(caller, startup)?);
+    let state = shared.replica.tables();
+    let submit = submission(caller, startup)?;
     let jobs = shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
     let Some(request) = unused_request(state, caller, agent)? else {
         return Ok((Answer::Done, shared.replica.revision()));

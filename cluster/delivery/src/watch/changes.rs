@@ -96,7 +96,10 @@ pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
     let seen = state.accepted().into_iter().filter(|(_, id)| sight.has(id));
     let seen: RoaringBitmap = seen.map(|(ordinal, _)| ordinal.0).collect();
     let mut unknown_by_call = BTreeMap::new();
-    let (mut found, mut later_jobs, mut before, mut bytes) = (Vec::new(), Vec::new(), None, 0);
+    let mut found = Vec::new();
+    let mut later_jobs = Vec::new();
+    let mut before = None;
+    let mut bytes = 0;
     for _ in 0..PAGES_MAX {
         let page = state.jobs(before, JOBS_PER_PAGE, false)?;
         let Some(last) = page.last() else { break };
@@ -190,9 +193,11 @@ fn list_under(lists: &mut BTreeMap<String, Vec<MinionId>>, text: String, minion:
 }
 
 fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
-    let (module, function) = (tag.split_once("_|-")?.0, tag.rsplit_once("_|-")?.1);
+    let module = tag.split_once("_|-")?.0;
+    let function = tag.rsplit_once("_|-")?.1;
     let [id, name, source, comment] = ["__id__", "name", "__source__", "comment"].map(|key| text(&entry[key]));
-    let (mut changes, cause) = (entry.get("changes")?.clone(), serde_json::from_value(entry[CAUSE_KEY].clone()).ok());
+    let mut changes = entry.get("changes")?.clone();
+    let cause = serde_json::from_value(entry[CAUSE_KEY].clone()).ok();
     let status = match entry.get("result")?.as_bool() {
         Some(false) if comment.starts_with(REFUSED) => StateStatus::Refused,
         Some(false) => StateStatus::Failed,

@@ -82,7 +82,8 @@ pub fn events(
     from: Option<Cursor>,
 ) -> impl Stream<Item = Event> + Send + 'static {
     let pushed = newest.pushed.subscribe();
-    let (changes, notices) = (presence.subscribe(), rejections.subscribe());
+    let changes = presence.subscribe();
+    let notices = rejections.subscribe();
     let quarantined = replica.quarantined();
     let cursor = from.unwrap_or_else(|| Cursor::behind(newest.ring.lock().newest()));
     let source = Source { replica, newest, cursor, pushed, changes, notices, quarantined, queue: VecDeque::new() };
@@ -354,8 +355,10 @@ mod tests {
     #[tokio::test]
     async fn a_burst_longer_than_a_subscriber_may_lag_leaves_no_gap() {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
-        let (before, public_key) = (consensus.revision().0, master_key(9).public_key());
-        let (newest, mut subscriber) = (Newest::of(&consensus), consensus.subscribe());
+        let before = consensus.revision().0;
+        let public_key = master_key(9).public_key();
+        let newest = Newest::of(&consensus);
+        let mut subscriber = consensus.subscribe();
         let submit = |number| {
             let minion = MinionId::new(format!("web-{number}")).expect("an id");
             consensus.apply(Command::Key(KeyCommand::Submit { minion, public_key, source: None }), None).revision.0

@@ -246,7 +246,8 @@ fn answered(known: &Known) -> Vec<HistoryStep> {
     let ran = if known.progress.0 == Progress::Interrupted {
         format!("{minion} accepted it, and a crash took it before it had a result; it was not run again")
     } else {
-        let (ms, code) = (record.outcome.duration_ms, record.outcome.retcode);
+        let ms = record.outcome.duration_ms;
+        let code = record.outcome.retcode;
         format!("{minion} accepted it, and it ended after {ms} ms with {code}")
     };
     vec![

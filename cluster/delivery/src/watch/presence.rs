@@ -34,7 +34,8 @@ pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> V
     let mut events = Vec::new();
     // Salt's event does not report moves.
     let turned: Vec<(&MinionId, bool)> = {
-        let (new, lost) = (change.new().map(|(id, _)| (id, true)), change.lost().map(|(id, _)| (id, false)));
+        let new = change.new().map(|(id, _)| (id, true));
+        let lost = change.lost().map(|(id, _)| (id, false));
         new.chain(lost).collect()
     };
     for some in turned.chunks(NAMED_MAX) {

@@ -208,7 +208,8 @@ mod tests {
     /// An entry with so many events; none is an entry that tells nothing.
     fn entry(index: u64, events: u32) -> Arc<AppliedEntry> {
         let effect = |_| Effect::Facts { minion: MinionId::new("web-1").expect("an id") };
-        let (revision, time) = (LogIndex(index), LogicalTime::from_unix_micros(index));
+        let revision = LogIndex(index);
+        let time = LogicalTime::from_unix_micros(index);
         Arc::new(AppliedEntry {
             index,
             revision,
@@ -248,13 +249,16 @@ mod tests {
 
     #[test]
     fn a_reader_that_goes_from_master_to_master_sees_every_event_once_and_in_order_or_hears_of_a_gap() {
-        let (mut gaps, mut whole) = (0, 0);
+        let mut gaps = 0;
+        let mut whole = 0;
         for seed in 0..300 {
             let mut dice = dice(seed);
             let mut rings: Vec<Ring> = (0..3).map(|_| Ring::bounded(0, 12, usize::MAX)).collect();
             let mut log: Vec<Arc<AppliedEntry>> = Vec::new();
             let mut applied = [0_usize; 3];
-            let (mut at, mut cursor, mut seen) = (0, Cursor::behind(0), Vec::new());
+            let mut at = 0;
+            let mut cursor = Cursor::behind(0);
+            let mut seen = Vec::new();
             let mut from = cursor;
             for _ in 0..120 {
                 match dice(8) {

@@ -94,7 +94,8 @@ fn read_returns(
     wanted: &Returns,
     master_list: Option<&MasterList>,
 ) -> Result<(BTreeMap<MinionId, ReturnView>, Option<Ordinal>), ViewError> {
-    let (mut returns, mut bytes) = (BTreeMap::new(), 0);
+    let mut returns = BTreeMap::new();
+    let mut bytes = 0;
     let mut after = if let Returns::After(ordinal) = wanted { Some(*ordinal) } else { None };
     while let Some(record) = state.returns_after(&jid, after, 1)?.pop() {
         after = Some(record.ordinal);

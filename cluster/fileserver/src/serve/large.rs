@@ -55,7 +55,8 @@ struct Writer {
 
 impl LargeFiles {
     pub(super) fn new(files: Files, dir: &Path, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
-        let (plain, writers) = (Arc::new(Recent::new(BYTES_MAX)), Arc::new(Semaphore::new(WRITERS_MAX)));
+        let plain = Arc::new(Recent::new(BYTES_MAX));
+        let writers = Arc::new(Semaphore::new(WRITERS_MAX));
         Self { files, dir: dir.into(), plain, writers, tasks: tasks.clone(), stop: stop.clone() }
     }
 
@@ -73,7 +74,8 @@ impl LargeFiles {
         if room.free_bytes.saturating_sub(size) < room.reserve_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let (file, (tell, written)) = (Arc::new(tempfile::tempfile_in(&self.dir)?), watch::channel(0));
+        let file = Arc::new(tempfile::tempfile_in(&self.dir)?);
+        let (tell, written) = watch::channel(0);
         let writer = Writer { file: Arc::clone(&file), written: tell, stop: self.stop.clone() };
         let plain = self.plain.insert(id, Plain { file, written }, size.max(BYTES_MAX / FILES_MAX));
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(self.clone().lay_out(id, writer)));

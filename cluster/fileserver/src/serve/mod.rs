@@ -138,9 +138,11 @@ impl FileServer {
             )));
         }
         self.files.require(TreeKind::Files, read.revision).await?;
-        let (mut offset, mut room) = (read.offset, read.length.min(FETCH_PART_BYTES_MAX) as u64);
+        let mut offset = read.offset;
+        let mut room = read.length.min(FETCH_PART_BYTES_MAX) as u64;
         let contents = {
-            let (_turn, objects) = (self.readers.acquire().await, Arc::clone(&self.objects));
+            let _turn = self.readers.acquire().await;
+            let objects = Arc::clone(&self.objects);
             if room == 0 {
                 return Ok(self
                     .files

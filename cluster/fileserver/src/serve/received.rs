@@ -42,7 +42,8 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
     if names.is_empty() || offset.saturating_add(body.len() as u64) > *size {
         return Err(io::Error::other(format!("{path:?} names no file, or the part lies behind its end")));
     }
-    let (incoming, dest) = (own.join("incoming"), own.join("files").join(names.join("/")));
+    let incoming = own.join("incoming");
+    let dest = own.join("files").join(names.join("/"));
     let partial = incoming.join(id.to_string());
     DirBuilder::new().recursive(true).mode(0o700).create(&incoming)?;
     remove_abandoned(&incoming, now)?;
@@ -112,7 +113,8 @@ fn used(dir: &Path, replaced: [&Path; 2], least: u64) -> io::Result<u64> {
     let mut bytes = 0u64;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let (path, found) = (entry.path(), entry.metadata()?);
+        let path = entry.path();
+        let found = entry.metadata()?;
         if found.is_dir() {
             bytes = bytes.saturating_add(least).saturating_add(used(&path, replaced, least)?);
         } else if !replaced.contains(&path.as_path()) {
@@ -128,11 +130,13 @@ mod tests {
 
     #[test]
     fn pushes_leave_room_for_the_log_and_only_broken_ones_lose_their_parts() {
-        let (dir, minion) = (tempfile::tempdir().unwrap(), MinionId::new("web").unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let minion = MinionId::new("web").unwrap();
         let now = dir.path().metadata().unwrap().modified().unwrap();
         let roomy = Limits { quota: 1000, room_bytes: u64::MAX, now };
         let send = |path: &str, offset, limits| {
-            let (id, part) = (path.repeat(40).parse().unwrap(), Part { size: 900, body: vec![0; 200] });
+            let id = path.repeat(40).parse().unwrap();
+            let part = Part { size: 900, body: vec![0; 200] };
             store(dir.path(), &minion, &Push { path: path.into(), id, offset, part }, limits)
         };
         let short = send("a", 0, Limits { room_bytes: HEADROOM_BYTES + 899, ..roomy }).unwrap_err();

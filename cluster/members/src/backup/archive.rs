@@ -49,7 +49,8 @@ pub fn write(
     credentials: &Credentials,
     sink: &mut dyn FnMut(Vec<u8>) -> ControlFlow<()>,
 ) -> Result<Written, ArchiveWriteError> {
-    let (machine, revisions) = (files.consensus().group().machine(), Export::begin(files));
+    let machine = files.consensus().group().machine();
+    let revisions = Export::begin(files);
     let export = machine.snapshots().export(machine.tables())?;
     let signed = export.master_list().ok_or(ArchiveWriteError::NotBootstrapped)?;
     let master_list = signed.verify(&credentials.ca).map_err(|error| StoreError::Corrupt {

@@ -218,7 +218,8 @@ pub fn restore(
     let archive = verify(request)?;
     let other = request.root_key.as_ref().map(Share::public_key).filter(|public| *public != archive.head.ca);
     if let Some(other) = other {
-        let (root_key, archive) = (other.fingerprint().to_string(), archive.head.ca.fingerprint().to_string());
+        let root_key = other.fingerprint().to_string();
+        let archive = archive.head.ca.fingerprint().to_string();
         return Err(RestoreError::OtherKey { root_key, archive });
     }
     let generation = request.generation.unwrap_or(archive.head.generation.saturating_add(GENERATIONS_SKIPPED));
@@ -229,7 +230,8 @@ pub fn restore(
     let state = import(request, Arc::clone(engine), dir)?;
     let files = Wanted::of(&state).gather(dir, &[])?;
     let new_cluster = new_cluster(config, request, &state, &archive, generation, (entropy, clock))?;
-    let (cluster, master) = (new_cluster.cluster, new_cluster.master);
+    let cluster = new_cluster.cluster;
+    let master = new_cluster.master;
     let (credentials, force_new_cluster) = new_cluster.prepare(config, entropy)?;
     let log: Log<StoredEntry> = Log::open(engine.as_ref(), &dir.join(LOG), FlushBy::Thread, StoreHealth::new())?;
     force_new_cluster::begin(&log, &state)?;
@@ -342,7 +344,8 @@ fn read(
     request: &RestoreRequest,
     row: &mut dyn FnMut(&str, &[u8], &[u8]) -> Result<(), StoreError>,
 ) -> Result<Verified, RestoreError> {
-    let (path, mut file) = (request.archive.as_path(), &request.file);
+    let path = request.archive.as_path();
+    let mut file = &request.file;
     let wrong = |source| RestoreError::Archive { path: path.into(), source };
     let failed = |source| RestoreError::File { path: path.into(), source };
     let unreadable = |error: StoreError| match error {
@@ -350,7 +353,8 @@ fn read(
         other => RestoreError::Store(other),
     };
     file.rewind().map_err(failed)?;
-    let (mut reader, mut piece) = (Reader::new(), vec![0; READ_BYTES]);
+    let mut reader = Reader::new();
+    let mut piece = vec![0; READ_BYTES];
     loop {
         let len = file.read(&mut piece).map_err(failed)?;
         if len == 0 {

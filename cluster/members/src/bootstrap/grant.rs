@@ -134,7 +134,8 @@ pub async fn issue(
     request: Option<RequestId>,
 ) -> Result<(JoinGrant, LogIndex), ApiError> {
     let Applicant { joiner, right } = applicant;
-    let (name, public_key) = (joiner.name.clone(), joiner.public_key);
+    let name = joiner.name.clone();
+    let public_key = joiner.public_key;
     let (command, gone) = match *right {
         Right::Token(secret_hash) => (MasterCommand::Join { secret_hash, name, public_key }, None),
         Right::Was(gone) => (MasterCommand::Rejoin { gone, name, public_key }, Some(gone)),
@@ -178,7 +179,8 @@ async fn admit(
     };
     let (master_list, revision) = enter(replica, record, gone, joined).await?;
     let signature = replica.sign(&Signable::Tls(master)).await?;
-    let (public_key, endpoints) = (&newcomer.public_key, &newcomer.endpoints);
+    let public_key = &newcomer.public_key;
+    let endpoints = &newcomer.endpoints;
     let bearer = Bearer { cluster: credentials.cluster, master, public_key, endpoints };
     let pki = |error: saltern_consensus::pki::PkiError| ApiError::new(ApiErrorCode::Internal, error.to_string());
     let tls = bearer.tls_certificate_pem(&credentials.ca, &|_| signature).map_err(pki)?;

@@ -262,7 +262,8 @@ async fn ask_all(
         (format!("{} ({})", peer.name, peer.endpoints.mesh), asked)
     };
     let mut answers: FuturesUnordered<_> = peers.iter().map(|peer| ask(peer)).collect();
-    let (mut unreached, mut refused) = (Vec::new(), None);
+    let mut unreached = Vec::new();
+    let mut refused = None;
     while let Some((master, answer)) = answers.next().await {
         match answer {
             Ok(Response::Rejoined(Ok(Granted(grant)))) => return Ok((*grant, master)),
@@ -292,7 +293,8 @@ fn settle(dir: &Path, aside: &Path, fresh: &Credentials, disk: &dyn Disk) -> Res
         shift(&dir.join(name), &aside.join(name))?;
     }
     // Who it was, for an operator who looks into the old data. The old key is not kept: no master listens to it any more.
-    let (held, copy) = (dir.join(MASTER_FILE), aside.join(MASTER_FILE));
+    let held = dir.join(MASTER_FILE);
+    let copy = aside.join(MASTER_FILE);
     if !copy.exists()
         && let Some(public) = disk.read(&held, PUBLIC_BYTES_MAX).map_err(at(&held))?
     {

@@ -212,7 +212,8 @@ impl ActiveFaults {
     }
 
     fn let_go(&mut self, due: Duration) {
-        let (lease, undo_list) = (self.lease.take(), std::mem::take(&mut self.undo_list));
+        let lease = self.lease.take();
+        let undo_list = std::mem::take(&mut self.undo_list);
         if let Some(lease) = lease.filter(|_| !undo_list.undos.is_empty()) {
             self.abandoned.push(Abandoned { drill: lease.drill, undo_list, due });
         }

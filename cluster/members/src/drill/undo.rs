@@ -77,7 +77,8 @@ impl Cleanup {
         let actor = Actor { name: format!("drill {}", left.drill), role: Role::Admin, token: None };
         match &left.undo {
             Undo::Undrain { master } => {
-                let (consensus, presence) = (&self.consensus, &self.presence);
+                let consensus = &self.consensus;
+                let presence = &self.presence;
                 let admin = MemberAdmin { consensus, files: &self.files, presence, actor: Some(actor) };
                 let change = MemberChange::Undrain;
                 let request = MemberRequest { change, master: master.clone(), master_list: None, dry_run: false };
@@ -90,7 +91,8 @@ impl Cleanup {
                 if held.is_none_or(|key| key.fingerprint() != *fingerprint || key.state != KeyState::Rejected) {
                     return Ok(());
                 }
-                let (keys, by) = (vec![(minion.clone(), *fingerprint)], actor.name.clone());
+                let keys = vec![(minion.clone(), *fingerprint)];
+                let by = actor.name.clone();
                 let command = Command::Key(KeyCommand::Accept { keys, by });
                 let write = ProposeRequest::control(command)
                     .with_id(left.name())

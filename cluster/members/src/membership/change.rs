@@ -135,7 +135,8 @@ impl MemberAdmin<'_> {
     }
 
     async fn plan(&self, master_list: &MasterList, request: &MemberRequest) -> Result<Plan, ApiError> {
-        let (survey, mut situation) = (self.files.survey().await, self.situation(master_list));
+        let survey = self.files.survey().await;
+        let mut situation = self.situation(master_list);
         situation.lack_files = situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
         let planned = situation.plan(request.change, &request.master);
         let mut plan = planned.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
@@ -154,7 +155,8 @@ impl MemberAdmin<'_> {
     }
 
     fn situation<'a>(&self, master_list: &'a MasterList) -> Situation<'a> {
-        let (status, group) = (self.consensus.status(), self.consensus.group().leader_state());
+        let status = self.consensus.status();
+        let group = self.consensus.group().leader_state();
         let newest = status.members.iter().filter_map(|member| member.last_log).chain([status.last_log]).max();
         let lag = |member: &saltern_consensus::handle::RaftMember| {
             Some((member.id, newest.zip(member.last_log).map(|(newest, last)| newest.saturating_sub(last))?))
@@ -216,8 +218,10 @@ impl MemberAdmin<'_> {
 
     /// What is still under way of a change that the master list names; `None` if nothing.
     fn waits_for(&self, plan: &Plan, master_list: &MasterList) -> Option<String> {
-        let (view, group) = (&plan.view, self.consensus.group().leader_state());
-        let (id, name) = (view.master, &view.name);
+        let view = &plan.view;
+        let group = self.consensus.group().leader_state();
+        let id = view.master;
+        let name = &view.name;
         let votes = group.voters.contains(&id);
         let role = master_list.master(id).map(|record| record.role);
         match view.change {
@@ -273,7 +277,9 @@ fn no_leader(cause: &str) -> ApiError {
 
 /// A master that does not answer may have the revisions that all others lack. Its removal waits while one of them is current.
 fn protect_last_copies(plan: &mut Plan, survey: &Survey) {
-    let (view, lost, environments) = (&mut plan.view, survey.lost_revisions(), survey.lost_environments());
+    let view = &mut plan.view;
+    let lost = survey.lost_revisions();
+    let environments = survey.lost_environments();
     if lost == 0 || plan.next.is_none() || survey.status(view.master).is_some() {
         return;
     }

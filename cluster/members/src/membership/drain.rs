@@ -201,7 +201,8 @@ async fn hand_over(consensus: &Consensus) {
 /// Who is to lead instead of this master, which leads.
 pub(crate) fn choose_successor(consensus: &Consensus) -> Option<saltern_wire::MasterId> {
     let master_list = consensus.tables().master_list()?.peek().ok()?;
-    let (group, reachable) = (consensus.group().leader_state(), consensus.reachable());
+    let group = consensus.group().leader_state();
+    let reachable = consensus.reachable();
     successor(&View {
         own: consensus.id(),
         master_list: &master_list,
@@ -218,7 +219,8 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
     let all = sessions.roster().list().len();
     let mut asking = Asking::new(consensus.now(), "this master ends");
     let spread = Duration::from_millis(cast::saturating::<u64>(all)).min(LEAVE_SPREAD_MAX);
-    let (since, mut asked) = (consensus.clock().monotonic(), 0);
+    let since = consensus.clock().monotonic();
+    let mut asked = 0;
     while asked < all {
         let now = consensus.clock().monotonic();
         let due = share(all, now.saturating_sub(since), spread).saturating_sub(asked);

@@ -34,7 +34,8 @@ impl Progress {
 
     /// Until it will have reached `target`, at the pace so far; `None` while there is no pace.
     pub fn left(&self, target: u64) -> Option<Duration> {
-        let (done, took) = (self.at.0.saturating_sub(self.from.0), self.at.1.saturating_sub(self.from.1));
+        let done = self.at.0.saturating_sub(self.from.0);
+        let took = self.at.1.saturating_sub(self.from.1);
         if done == 0 {
             return None;
         }
@@ -47,10 +48,12 @@ impl Progress {
 /// Tells until this master votes, or has caught up as a learner that is to stay one.
 pub async fn tell(consensus: Consensus) {
     let mut progress: Option<Progress> = None;
-    let (mut looks, mut told) = (0_u32, false);
+    let mut looks = 0_u32;
+    let mut told = false;
     loop {
         consensus.next_period(LOOK_EVERY).await;
-        let (group, now) = (consensus.group().leader_state(), consensus.clock().monotonic());
+        let group = consensus.group().leader_state();
+        let now = consensus.clock().monotonic();
         if group.voters.contains(&consensus.id()) {
             if progress.is_some() {
                 tracing::info!(applied = group.applied, "this master votes from now on");

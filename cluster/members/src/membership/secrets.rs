@@ -82,7 +82,8 @@ pub(crate) async fn rotate_if_wanted(consensus: &Consensus, credentials: &Creden
 
     let keepers = hand_out(consensus, &master_list, epoch, &secret).await;
     let voters = consensus.group().leader_state().voters;
-    let (held_by, need) = (voters.intersection(&keepers).count(), majority(voters.len()));
+    let held_by = voters.intersection(&keepers).count();
+    let need = majority(voters.len());
     if held_by < need {
         return Err(format!(
             "the new state secret is on the disks of {held_by} of {} voters, {need} are needed",
@@ -196,7 +197,8 @@ async fn keep(
     secret: &Zeroizing<[u8; 32]>,
     superseded: Option<Zeroizing<[u8; 32]>>,
 ) -> Result<(), String> {
-    let (ring, secret) = (Arc::clone(&credentials.ring), secret.clone());
+    let ring = Arc::clone(&credentials.ring);
+    let secret = secret.clone();
     let kept =
         consensus.group().machine().disk_work().run(move || ring.keep_instead(epoch, &secret, superseded.as_ref())).await;
     kept.and_then(|kept| kept).map_err(|error| format!("a state secret cannot be kept on disk: {error}"))

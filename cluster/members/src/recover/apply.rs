@@ -89,7 +89,8 @@ pub fn apply(
     }
     let Tried { ca, master_list, custody, secrets, files } = try_out(config, engine, &stores)?;
     if root_key.public_key() != ca.public_key {
-        let (held, given) = (ca.public_key.fingerprint(), root_key.public_key().fingerprint());
+        let held = ca.public_key.fingerprint();
+        let given = root_key.public_key().fingerprint();
         return Err(RecoverError::OtherKey { held: held.to_string(), given: given.to_string() });
     }
     let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
@@ -152,7 +153,9 @@ fn try_out(config: &Config, engine: &Arc<dyn Engine>, stores: &Stores<StoredEntr
 }
 
 fn tried(copy: &Tables) -> Result<Tried, RecoverError> {
-    let (ca, master_list, custody) = (copy.ca(), copy.master_list(), copy.ca_custody()?);
+    let ca = copy.ca();
+    let master_list = copy.master_list();
+    let custody = copy.ca_custody()?;
     let secrets = copy.sealed_secrets()?;
     let (Some(ca), Some(master_list), Some(custody)) = (ca, master_list, custody) else { return Err(RecoverError::Empty) };
     let corrupt = |error: saltern_wire::crypto::SignatureError| saltern_store::StoreError::Corrupt {

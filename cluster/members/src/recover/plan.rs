@@ -191,7 +191,9 @@ impl fmt::Display for Plan {
             writeln!(f, "not needed  they elect a leader by themselves: start them with `saltern-master run`")?;
             return write!(f, "            an operator can later remove the masters that are lost for good");
         }
-        let (name, last, time) = (&best.name, best.last, best.last_time);
+        let name = &best.name;
+        let last = best.last;
+        let time = best.last_time;
         writeln!(f, "choose      {name}: no other survivor named here holds a newer log")?;
         writeln!(
             f,

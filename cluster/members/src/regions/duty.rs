@@ -94,7 +94,8 @@ fn electorate(consensus: &Consensus, master_list: &MasterList) -> BTreeSet<Maste
 
 /// Whether a learner that has caught up is near enough to vote. Asked by the leader before it promotes one.
 pub fn may_vote(consensus: &Consensus, id: MasterId) -> bool {
-    let (pairs, voters) = (consensus.latencies().pairs(consensus.id()), consensus.group().leader_state().voters);
+    let pairs = consensus.latencies().pairs(consensus.id());
+    let voters = consensus.group().leader_state().voters;
     timing::near_enough(consensus.timing(), &pairs, consensus.id(), id, &voters)
 }
 
@@ -209,7 +210,8 @@ pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
 /// Refuses a profile that does not fit what is measured between the masters of `master_list`, or is faster and not known to.
 pub fn check_profile(consensus: &Consensus, master_list: &MasterList, profile: Profile) -> Result<(), timing::Unfit> {
     let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
-    let (pairs, current) = (consensus.latencies().pairs(consensus.id()), consensus.tables().settings().timing);
+    let pairs = consensus.latencies().pairs(consensus.id());
+    let current = consensus.tables().settings().timing;
     timing::may_follow(profile, current, &pairs, &electorate(consensus, master_list), name)
 }
 

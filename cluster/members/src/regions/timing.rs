@@ -93,7 +93,8 @@ pub fn fits(
         return Ok(());
     };
     let p99_us = round_trip.p99_us;
-    let (one, other) = (name(one), name(other));
+    let one = name(one);
+    let other = name(other);
     match Profile::fastest_for(p99_us) {
         Some(fitting) if fitting <= profile => Ok(()),
         Some(fitting) => Err(Unfit::Profile { profile, one, other, p99_us, fitting }),

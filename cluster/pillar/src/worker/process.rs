@@ -34,7 +34,8 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn start(program: &Path, config: &WorkerConfig) -> io::Result<Self> {
-        let (memory_mib, timeout) = (config.memory_mib, Duration::from_secs(config.timeout_seconds));
+        let memory_mib = config.memory_mib;
+        let timeout = Duration::from_secs(config.timeout_seconds);
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_write_timeout(Some(timeout))?;
         let trace = File::from(memfd_create("templates", MemfdFlags::CLOEXEC)?);
@@ -81,7 +82,8 @@ impl Process {
         self.trace.set_len(0)?;
         self.trace.rewind()?;
         let mut for_keys = DECRYPTING_MAX;
-        let (mut deadline, mut message) = (clock.monotonic() + self.timeout, ToWorker::Task(Box::new(task)));
+        let mut deadline = clock.monotonic() + self.timeout;
+        let mut message = ToWorker::Task(Box::new(task));
         loop {
             let left = deadline.saturating_sub(clock.monotonic());
             if left.is_zero() {
@@ -138,7 +140,8 @@ impl Process {
     }
 
     fn end_of_trace(&mut self) -> io::Result<String> {
-        let (start, mut bytes) = (self.trace.metadata()?.len().saturating_sub(TRACE_BYTES_MAX), Vec::new());
+        let start = self.trace.metadata()?.len().saturating_sub(TRACE_BYTES_MAX);
+        let mut bytes = Vec::new();
         self.trace.seek(SeekFrom::Start(start))?;
         self.trace.read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())

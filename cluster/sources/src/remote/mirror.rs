@@ -87,7 +87,8 @@ impl Mirror {
         mapping: &Mapping,
     ) -> Result<Fetched, ApiError> {
         self.prepare().await?;
-        let (fetches, refspec) = (self.fetches.take(), format!("+{reference}:{reference}"));
+        let fetches = self.fetches.take();
+        let refspec = format!("+{reference}:{reference}");
         let options = ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
         self.run(
             sources,
@@ -97,7 +98,8 @@ impl Mirror {
         .await?;
         let commit =
             self.run(sources, &["rev-parse", "--verify", &format!("{reference}^{{commit}}")], LIST_WITHIN).await?;
-        let (commit, mapping) = (commit.trim().parse().map_err(invalid)?, mapping.clone());
+        let commit = commit.trim().parse().map_err(invalid)?;
+        let mapping = mapping.clone();
         self.fetches = fetches.map(|count| count + 1);
 
         let mirror: Arc<dyn Repository> = self.repository.clone();
@@ -112,8 +114,8 @@ impl Mirror {
         if missing.is_empty() {
             return Ok(());
         }
-        let (mirror, mut pack) =
-            (Arc::clone(&self.repository), tempfile::tempfile_in(&sources.data_dir).map_err(failure)?);
+        let mirror = Arc::clone(&self.repository);
+        let mut pack = tempfile::tempfile_in(&sources.data_dir).map_err(failure)?;
         let mut pack = blocking(move || mirror.pack_objects(&missing, &mut pack).map(|()| pack)).await?;
         Room::of(sources, self.tree, None).await?.require(pack.stream_position().map_err(failure)?)?;
         pack.rewind().map_err(failure)?;
@@ -183,7 +185,8 @@ impl Mirror {
         }
         command.envs(options.ca_file.as_ref().map(|file| ("GIT_SSL_CAINFO", file)));
         command.envs((options.ssl_verify == Some(false)).then_some(("GIT_SSL_NO_VERIFY", "1")));
-        let (key, mut files) = (options.privkey_secret.as_ref().map(secret).transpose()?, Vec::new());
+        let key = options.privkey_secret.as_ref().map(secret).transpose()?;
+        let mut files = Vec::new();
         for (variable, content) in [("IDENTITY", key.as_deref()), ("KNOWN_HOSTS", options.known_hosts.as_ref())] {
             let Some(content) = content else { continue };
             // In the copy, which no link may reach and the next process wipes.

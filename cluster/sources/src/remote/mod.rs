@@ -57,7 +57,8 @@ impl Remotes {
         let records = sources.consensus().tables().environments().into_iter().filter(|record| record.tree == tree);
         let mut seen: BTreeMap<_, _> =
             records.map(|record| (record.name.clone(), sources.of_kind(tree, &record.name, KIND))).collect();
-        let (mut listed, mut failures) = (Vec::new(), Vec::new());
+        let mut listed = Vec::new();
+        let mut failures = Vec::new();
         for mirror in &mut self.mirrors {
             let answer = list(mirror, sources).await.map_err(|failure| about(&mirror.remote.url, failure));
             for environment in answer.iter().flat_map(|(_, environments)| environments) {
@@ -67,7 +68,9 @@ impl Remotes {
             listed.push(answer);
         }
         for (environment, seen) in seen {
-            let (layers, subject, notes) = (Vec::new(), "the remotes changed".into(), Vec::new());
+            let layers = Vec::new();
+            let subject = "the remotes changed".into();
+            let notes = Vec::new();
             let change = Change {
                 tree,
                 environment,
@@ -86,7 +89,8 @@ impl Remotes {
 
     async fn update_environment(&mut self, sources: &Sources, listed: &[Listed], mut change: Change) -> Vec<ApiError> {
         let _writing = sources.files.writing(self.tree).await;
-        let (environment, mut failures) = (change.environment.clone(), Vec::new());
+        let environment = change.environment.clone();
+        let mut failures = Vec::new();
         let is_lost = !change.seen.is_empty() && sources.is_lost(self.tree, &environment).await;
         let unknown = self.unknown_layer(&change);
         if let Some(name) = &unknown

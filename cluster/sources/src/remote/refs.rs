@@ -60,7 +60,8 @@ impl Mapping {
     }
 
     fn unfiltered(remote: &Remote, environment: &Environment) -> Self {
-        let (options, is_base) = (&remote.options, *environment == Environment::base());
+        let options = &remote.options;
+        let is_base = *environment == Environment::base();
         let own = options.saltenv.get(environment).cloned().unwrap_or_default();
         let root = own.root.or(options.root.clone()).unwrap_or_default();
         let mountpoint = own.mountpoint.or(options.mountpoint.clone()).unwrap_or_default().replace("salt://", "");

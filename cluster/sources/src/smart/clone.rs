@@ -65,7 +65,8 @@ pub async fn upload_pack(
 }
 
 pub(super) async fn advertise(sources: &Sources, reader: &Pusher, tree: TreeKind) -> Result<Vec<u8>, ApiError> {
-    let (turn, mut refs) = (sources.turn_to_read(reader, tree).await?, Vec::new());
+    let turn = sources.turn_to_read(reader, tree).await?;
+    let mut refs = Vec::new();
     start(sources, tree, turn, &["--advertise-refs"], &[]).await?.read_to_end(&mut refs).await.map_err(failure)?;
     Ok(refs)
 }

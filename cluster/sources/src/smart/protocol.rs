@@ -70,7 +70,8 @@ impl Commands {
 
     /// The answer. For each update, `outcomes` has the text that git shows as `remote:` lines.
     pub fn report(&self, outcomes: &[Result<String, String>]) -> Vec<u8> {
-        let (mut status, mut messages) = (line(b"unpack ok\n"), String::new());
+        let mut status = line(b"unpack ok\n");
+        let mut messages = String::new();
         for (Update { reference, .. }, outcome) in self.updates.iter().zip(outcomes) {
             let verdict = match outcome {
                 Ok(_) => format!("ok {reference}\n"),

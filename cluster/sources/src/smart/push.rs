@@ -104,7 +104,8 @@ impl Push<'_> {
         let Self { sources, pusher, tree } = *self;
         let (branch, environment) = environment_of(&update.reference)?;
         sources.permit(pusher, tree, &environment, false).await?;
-        let (kind, seen) = (SourceKind::Push, self.replaced(branch, &environment, update).await?);
+        let kind = SourceKind::Push;
+        let seen = self.replaced(branch, &environment, update).await?;
         let old = seen.first().and_then(|source| source.commit);
         let mut change = Change {
             tree,

@@ -67,7 +67,8 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
         moments.push(Moment { at_ns, end: true, line, operation });
     }
     moments.sort_by_key(|moment| (moment.operation.is_unknown() && moment.end, moment.at_ns, moment.end, moment.line));
-    let (mut text, mut processes) = (String::new(), Processes::default());
+    let mut text = String::new();
+    let mut processes = Processes::default();
     for (index, moment) in moments.iter().enumerate() {
         let map = entry(index, moment, processes.number(moment))?;
         write_value(&Value::Object(map), &mut text);

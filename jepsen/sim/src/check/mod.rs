@@ -301,7 +301,8 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         if operation.ok {
             jids.extend(jid.cloned());
             for master in &facts.masters {
-                let (held, master) = (jid.and_then(|jid| facts.jobs.get(jid)), master.clone());
+                let held = jid.and_then(|jid| facts.jobs.get(jid));
+                let master = master.clone();
                 let held = held.and_then(|masters| masters.get(&master));
                 match held {
                     None => {
@@ -331,7 +332,8 @@ fn check_order(history: &[Operation], found: &mut BTreeSet<Violation>) {
     by_begin.sort_by_key(|operation| operation.begun_ns);
     by_end.sort_by_key(|operation| operation.ended_ns);
     let name = |operation: &Operation| format!("{:?} at revision {}", operation.op, operation.revision);
-    let (mut ended, mut newest): (_, Option<&Operation>) = (by_end.into_iter().peekable(), None);
+    let mut ended: _ = by_end.into_iter().peekable();
+    let mut newest: Option<&Operation> = None;
     for later in by_begin {
         while let Some(earlier) =
             ended.next_if(|earlier| u64::try_from(earlier.ended_ns).is_ok_and(|end| end < later.begun_ns))
@@ -348,7 +350,8 @@ fn check_order(history: &[Operation], found: &mut BTreeSet<Violation>) {
 
 fn check_starts(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     for ((minion, jid), times) in &facts.starts {
-        let (minion, jid) = ((*minion).clone(), (*jid).clone());
+        let minion = (*minion).clone();
+        let jid = (*jid).clone();
         if *times > 1 {
             found.insert(Violation::StartedTwice { minion: minion.clone(), jid: jid.clone() });
         }

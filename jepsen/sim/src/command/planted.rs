@@ -27,7 +27,8 @@ impl Planted {
             self.names.iter().map(|name| planted::by_name(name).map(Hunt::of)).collect::<Result<_, _>>()?;
         let hunts = if named.is_empty() { HUNTS.to_vec() } else { named };
         let program = std::env::current_exe().context("where this program is")?;
-        let (all, mut missed) = (hunts.len(), 0);
+        let all = hunts.len();
+        let mut missed = 0;
         for hunt in hunts {
             let caught = hunt.run(&program, self.seed, self.seeds_max)?;
             println!("{caught}");

@@ -95,7 +95,8 @@ impl Simulation {
     /// Prints what came of a seed. One that broke something is kept, and the command that repeats it is printed.
     fn tell(&self, outcome: &Outcome) -> anyhow::Result<()> {
         let Outcome { options, operations, broken, .. } = outcome;
-        let (shape, seconds) = (Shape::of(options.nemesis, options.seed), outcome.simulated.as_secs());
+        let shape = Shape::of(options.nemesis, options.seed);
+        let seconds = outcome.simulated.as_secs();
         println!(
             "seed {} ({shape}): {operations} operations in {seconds} simulated seconds, {} violations",
             options.seed,

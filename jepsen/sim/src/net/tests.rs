@@ -152,7 +152,8 @@ fn dialling_into_a_partition_fails_in_time() {
 fn a_killed_machine_closes_every_connection() {
     let server = || async {
         let mut listener = Transport::listen(&host(None), &any(4506)).await.expect("listens");
-        let (mut links, mut closed) = (Vec::new(), Vec::new());
+        let mut links = Vec::new();
+        let mut closed = Vec::new();
         for _ in 0..20 {
             links.push(listener.accept().await.expect("a link"));
         }

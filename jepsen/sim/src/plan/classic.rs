@@ -45,7 +45,8 @@ impl Draft {
                 self.link(a, b);
             }
             _ => {
-                let (a, b) = (self.master(), Host::Minion(self.minion()));
+                let a = self.master();
+                let b = Host::Minion(self.minion());
                 self.link(a, b);
             }
         }

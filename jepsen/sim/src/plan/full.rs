@@ -14,7 +14,8 @@ const CATCHING_UP: Duration = Duration::from_millis(1_500);
 
 impl Draft {
     pub(super) fn full(&mut self, faults: usize) {
-        let (mut damaged, mut upgraded) = (false, self.shape.level == LEVEL);
+        let mut damaged = false;
+        let mut upgraded = self.shape.level == LEVEL;
         for number in 0..faults {
             self.wait(100..1_200);
             match self.rng.random_range(0..SORTS + 6) {
@@ -33,7 +34,8 @@ impl Draft {
 
     /// One master after the other is ended, and started again as the newest version.
     fn upgrade(&mut self) {
-        let (all, first) = (self.shape.masters, self.rng.random_range(0..self.shape.masters));
+        let all = self.shape.masters;
+        let first = self.rng.random_range(0..self.shape.masters);
         for place in 0..all {
             let host = Host::Master((first + place) % all + 1);
             let down = self.millis(200..1_500);

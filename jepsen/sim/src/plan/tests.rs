@@ -20,7 +20,9 @@ fn the_same_seed_gives_the_same_plan() {
 /// Follows a plan and fails where a subject is broken twice or never mended. Says when masters went down while others were
 /// down already.
 fn follow(plan: &Plan) -> Vec<Duration> {
-    let (mut down, mut broken, mut crowded) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut down = BTreeSet::new();
+    let mut broken = BTreeSet::new();
+    let mut crowded = Vec::new();
     let mut failing = BTreeSet::new();
     for step in &plan.steps {
         match step.act {
@@ -108,7 +110,8 @@ fn every_kind_of_fault_comes_up() {
 
 #[test]
 fn an_upgrade_reaches_every_master_and_comes_where_versions_are_old() {
-    let (mut old, mut new) = (0, 0);
+    let mut old = 0;
+    let mut new = 0;
     for seed in 0..200 {
         let shape = Shape::of(Nemesis::Full, seed);
         let steps = plan(Nemesis::Full, seed, 4).steps;

@@ -89,7 +89,8 @@ impl Draft {
 
     /// A link becomes slow.
     fn slow(&mut self) {
-        let (a, b) = (self.master(), Host::Minion(self.minion()));
+        let a = self.master();
+        let b = Host::Minion(self.minion());
         let other = self.master();
         let (a, b) = if other == a || self.rng.random_bool(0.3) { (a, b) } else { (a.min(other), a.max(other)) };
         let (begin, end) = self.hold(Subject::Link(a.min(b), a.max(b)), 6_000);

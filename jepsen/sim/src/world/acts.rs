@@ -207,7 +207,8 @@ impl World {
         self.kill(host)?;
         self.later(1, Act::Start(host));
         for other in self.shape.masters().filter(|other| *other != host && Some(*other) != leader) {
-            let (a, b) = (host.min(other), host.max(other));
+            let a = host.min(other);
+            let b = host.max(other);
             if leader.is_some() && !self.links.contains_key(&(a, b)) {
                 self.cut(a, b, Act::Cut(a, b));
                 self.later(VOTE_AWAY_MS, Act::Mend(a, b));
@@ -220,7 +221,8 @@ impl World {
         let Some(leader) = self.leader() else { return };
         let others: Vec<Host> = self.shape.masters().filter(|other| *other != leader).collect();
         for other in others {
-            let (a, b) = (leader.min(other), leader.max(other));
+            let a = leader.min(other);
+            let b = leader.max(other);
             if !self.links.contains_key(&(a, b)) {
                 self.cut(a, b, Act::Cut(a, b));
                 self.later(ms, Act::Mend(a, b));
@@ -233,7 +235,8 @@ impl World {
     }
 
     fn rot_minion(&mut self, host: Host) {
-        let (file, bit) = (self.rng.random_range(0..100), self.rng.random_range(0..1_000_000));
+        let file = self.rng.random_range(0..100);
+        let bit = self.rng.random_range(0..1_000_000);
         let rotten = self.minions_at(host).any(|minion| minion.rot(file, bit));
         tracing::info!(%host, rotten, "a bit flips on the disk of a minion");
     }
@@ -389,7 +392,8 @@ impl World {
             master.let_go();
         }
         self.sim.crash(host.name());
-        let (torn, rng) = (self.shape.torn, &mut self.rng);
+        let torn = self.shape.torn;
+        let rng = &mut self.rng;
         let mut keep = |unsynced: usize| if torn { rng.random_range(0..=unsynced) } else { 0 };
         for master in self.masters.iter().filter(|master| master.host == host) {
             master.crash(&mut keep);

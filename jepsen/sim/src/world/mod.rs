@@ -118,7 +118,9 @@ pub struct Run {
 
 impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (lines, seconds, broken) = (self.history.len(), self.simulated.as_secs(), self.violations.len());
+        let lines = self.history.len();
+        let seconds = self.simulated.as_secs();
+        let broken = self.violations.len();
         write!(f, "{lines} operations in {seconds} simulated seconds, {broken} violations")?;
         self.violations.iter().try_for_each(|violation| write!(f, "\n  {violation}"))
     }
@@ -221,7 +223,8 @@ fn network(seed: u64, shape: &Shape) -> turmoil::Sim<'static> {
 impl World {
     fn new(seed: u64, shape: Shape, plan: &Plan) -> Result<Self, RunError> {
         let setup = |cause: String| RunError::Setup { seed, cause };
-        let (history, shape) = (History::default(), Rc::new(shape));
+        let history = History::default();
+        let shape = Rc::new(shape);
         let common = Common { seed, shape: Rc::clone(&shape), history: history.clone() };
         let mut sim = network(seed, &shape);
         let skew = |host: &Host| plan.wall_skew_micros.get(host).copied().unwrap_or(0);
@@ -253,7 +256,8 @@ impl World {
         let rejected = shape.stranger().filter(|minion| !plan.rejects(*minion));
         let mut keys: Vec<_> =
             minions.iter().map(|minion| (minion.id.clone(), Some(minion.host) != rejected)).collect();
-        let (batches, doubled) = (shape.batches, shape.doubled);
+        let batches = shape.batches;
+        let doubled = shape.doubled;
         let load = Load {
             minions: shape.minions().map(Host::name).collect(),
             batches,
@@ -327,7 +331,8 @@ impl World {
     /// One step of simulated time, and what the operators do behind it.
     pub(super) fn step(&mut self) -> Result<(), RunError> {
         let stepped = self.sim.step();
-        let (seed, now) = (self.seed, self.now());
+        let seed = self.seed;
+        let now = self.now();
         REACHED.set(now);
         stepped.map_err(|error| RunError::Software { seed, at: now, cause: error.to_string() })?;
         for operator in &mut self.operators {
@@ -385,7 +390,8 @@ impl World {
     }
 
     fn need(&mut self, what: &'static str, done: impl Fn(&Self) -> bool) -> Result<(), RunError> {
-        let (seed, within) = (self.seed, FORMING_MAX);
+        let seed = self.seed;
+        let within = FORMING_MAX;
         if self.until(within, done)? {
             return Ok(());
         }
@@ -455,7 +461,8 @@ impl World {
     fn join(&mut self, at: usize) -> Result<(), RunError> {
         let seed = self.seed;
         let setup = |cause: String| RunError::Setup { seed, cause };
-        let (mut secret, mut request) = ([0; 32], [0; 16]);
+        let mut secret = [0; 32];
+        let mut request = [0; 16];
         self.rng.fill_bytes(&mut secret);
         self.rng.fill_bytes(&mut request);
         let mut join = request;

@@ -113,7 +113,8 @@ impl World {
         if votes.knows_leader && votes.term > trigger.term {
             return self.give_up(trigger);
         }
-        let (a, b) = (candidate.min(voter), candidate.max(voter));
+        let a = candidate.min(voter);
+        let b = candidate.max(voter);
         if votes.term > trigger.term && !self.links.contains_key(&(a, b)) {
             self.cut(a, b, Act::CutOneWay(candidate, voter));
         }
@@ -123,13 +124,15 @@ impl World {
         self.mend(a, b);
         self.cut(a, b, Act::Cut(a, b));
         self.power_off(voter);
-        let (c, d) = (trigger.leader.min(voter), trigger.leader.max(voter));
+        let c = trigger.leader.min(voter);
+        let d = trigger.leader.max(voter);
         self.mend(c, d);
         self.later(DARK_MS, Act::Start(voter));
         self.later(DARK_MS + APART_MS, Act::Cut(c, d));
         self.later(DARK_MS + APART_MS, Act::Mend(a, b));
         self.later(DARK_MS + APART_MS + TOGETHER_MS, Act::Mend(c, d));
-        let (e, f) = (trigger.leader.min(candidate), trigger.leader.max(candidate));
+        let e = trigger.leader.min(candidate);
+        let f = trigger.leader.max(candidate);
         self.later(DARK_MS + APART_MS + TOGETHER_MS, Act::Mend(e, f));
         self.trigger = None;
     }

@@ -40,7 +40,9 @@ impl Nemesis for Nats {
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         testbed.leader_soon().await?;
         let drawn = testbed.draw(3, true).await;
-        let (leader, paused, cut) = (drawn[0], drawn[1], drawn[2]);
+        let leader = drawn[0];
+        let paused = drawn[1];
+        let cut = drawn[2];
         self.dropped_before = testbed.net.dropped()?;
         let rest: Vec<usize> =
             (0..testbed.masters()).filter(|number| *number != cut).chain(testbed.net.others()).collect();
@@ -58,7 +60,8 @@ impl Nemesis for Nats {
             testbed.kill(leader);
         }
         self.struck = Some(leader);
-        let (power, names) = (testbed.disks.is_some(), testbed.names(&drawn));
+        let power = testbed.disks.is_some();
+        let names = testbed.names(&drawn);
         let word = if power { "lost its power" } else { "was killed" };
         let words = format!(
             "nats: {} is paused, {} is cut off, {}, who led, {word}",

@@ -141,11 +141,16 @@ impl Nemesis for Clock {
 fn seconds_of(line: &str) -> Option<i64> {
     let at = line.find("20")?;
     let number = |from: usize, to: usize| line.get(at + from..at + to)?.parse::<i64>().ok();
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
+    let year = number(0, 4)?;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
+    let hour = number(11, 13)?;
+    let minute = number(14, 16)?;
+    let second = number(17, 19)?;
     // Days from civil, <https://howardhinnant.github.io/date_algorithms.html#days_from_civil>.
     let shifted = if month <= 2 { year - 1 } else { year };
-    let (era, in_year) = (shifted.div_euclid(400), (153 * ((month + 9) % 12) + 2) / 5 + day - 1);
+    let era = shifted.div_euclid(400);
+    let in_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     let of_era = shifted.rem_euclid(400);
     let days = era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + in_year - 719_468;
     Some(((days * 24 + hour) * 60 + minute) * 60 + second)

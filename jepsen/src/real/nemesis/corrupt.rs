@@ -134,7 +134,8 @@ impl Nemesis for Corrupt {
         let number = testbed.draw(1, with_leader).await[0];
         testbed.kill(number);
         let data = testbed.cluster.fleet.masters[number].data();
-        let (mut done, mut checked) = (Vec::new(), Checked::default());
+        let mut done = Vec::new();
+        let mut checked = Checked::default();
         // A snapshot may not have been made yet, a table not have been written out; and what was hit may be never read, like
         // a byte behind the last record of a file. Then something else is harmed as well, until there is something to find.
         for _ in 0..self.harms.len() {
@@ -207,7 +208,8 @@ pub(super) fn check(testbed: &Testbed, number: usize) -> anyhow::Result<Checked>
 /// A master that was started on data that is not what was written has to refuse, and comes back under a fresh id. One
 /// that answers all the same, though it has read what is wrong, breaks a promise.
 pub(super) async fn rejoin(testbed: &mut Testbed, number: usize, checked: &Checked, done: &str) -> anyhow::Result<()> {
-    let (name, begun) = (testbed.name(number), testbed.site.now());
+    let name = testbed.name(number);
+    let begun = testbed.site.now();
     let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
     let ending = process.wait(REFUSE_WITHIN).await;
     if let Some(ending) = &ending {

@@ -163,7 +163,8 @@ impl Crash {
             let status = testbed.status(*testbed.running().first()?).await?;
             status.members.iter().filter_map(|member| member.last_log).max()
         };
-        let (wanted, end) = (last_log().await.map(|from| from + self.purged_after), testbed.site.now() + PATIENCE);
+        let wanted = last_log().await.map(|from| from + self.purged_after);
+        let end = testbed.site.now() + PATIENCE;
         while last_log().await < wanted && testbed.site.now() < end {
             tokio::time::sleep(10 * POLL).await;
         }
@@ -196,7 +197,8 @@ impl Nemesis for Crash {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let (action, mut victims) = (self.draw_action(testbed), BTreeSet::new());
+        let action = self.draw_action(testbed);
+        let mut victims = BTreeSet::new();
         for _ in 0..TRIES_MAX {
             self.hit = self.attempt(testbed, &action, &mut victims).await?;
             if let Some(victim) = self.hit {
@@ -229,7 +231,8 @@ fn control(testbed: &Testbed, member: Member) -> Control {
 
 /// Arms `fault` in a process, which may have been started a moment ago.
 async fn arm(testbed: &Testbed, member: Member, fault: &str) -> anyhow::Result<()> {
-    let (control, end) = (control(testbed, member), testbed.site.now() + PATIENCE);
+    let control = control(testbed, member);
+    let end = testbed.site.now() + PATIENCE;
     while control.hits().is_err() && testbed.site.now() < end {
         tokio::time::sleep(POLL).await;
     }

@@ -49,7 +49,8 @@ impl Nemesis for Usurp {
         let all = testbed.draw(testbed.masters(), true).await;
         let half = (all.len() - 1) / 2;
         let (dying, rest) = all.split_at(half);
-        let (damaged, lagging) = (rest[0], &rest[1..]);
+        let damaged = rest[0];
+        let lagging = &rest[1..];
         let others: Vec<usize> = dying.iter().copied().chain([damaged]).chain(testbed.net.others()).collect();
         self.dropped_before = testbed.net.dropped()?;
         apply(testbed, &Grudge::apart(lagging, &others))?;

@@ -28,7 +28,8 @@ pub(super) async fn run(load: Load, number: usize) {
             }
         };
         let mut begun = site.now();
-        let (mut jobs, mut lagged) = (Vec::new(), false);
+        let mut jobs = Vec::new();
+        let mut lagged = false;
         loop {
             let told = tokio::select! {
                 () = site.stop.cancelled() => break,

@@ -45,7 +45,8 @@ pub fn write_down(load: &Load, swarm: &mut Swarm) {
 /// Waits until every minion of the swarm works through a master, and writes down where they worked meanwhile. A minion that does not
 /// within this time is recorded so in the history, and the checker finds it.
 pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, within: Duration) {
-    let (site, mut read) = (&load.site, 0);
+    let site = &load.site;
+    let mut read = 0;
     // `None` until there is a report about the minion.
     let mut works: BTreeMap<String, Option<bool>> = load.swarm.iter().map(|minion| (minion.clone(), None)).collect();
     let end = site.now() + within;

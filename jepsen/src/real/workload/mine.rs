@@ -30,7 +30,8 @@ pub(super) async fn run(load: Load) {
         let turn = site.turn().await;
         let number = rng.random_range(0..counters.len());
         counters[number] += 1;
-        let (minion, counter) = (&load.workers[number], counters[number]);
+        let minion = &load.workers[number];
+        let counter = counters[number];
         let begun = site.now();
         let outcome = send(site, minion, counter, &mut rng).await;
         site.record("mine", Op::MineSend { minion: minion.clone(), counter }, outcome, begun);

@@ -38,10 +38,12 @@ pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
 }
 
 async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
-    let (mut rng, process) = (site.rng(stream::PUSHES + client), format!("pushes-{}", client + 1));
+    let mut rng = site.rng(stream::PUSHES + client);
+    let process = format!("pushes-{}", client + 1);
     while !site.stop.is_cancelled() {
         let turn = site.turn().await;
-        let (number, begun) = (numbers.fetch_add(1, Ordering::Relaxed), site.now());
+        let number = numbers.fetch_add(1, Ordering::Relaxed);
+        let begun = site.now();
         let pushed = push(&site, rng.random_range(0..site.masters()), number).await;
         let commit = pushed.inspect_err(|error| tracing::debug!(%error, number, "a push was not acknowledged")).ok();
         let outcome = if commit.is_some() { Outcome::Done(0) } else { Outcome::Unknown };
@@ -79,7 +81,8 @@ async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String>
 
 /// What follows the name in each file of a revision, if the master serves it.
 async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<Vec<String>> {
-    let (mut client, mut found) = (site.client_of(master), Vec::new());
+    let mut client = site.client_of(master);
+    let mut found = Vec::new();
     for file in FILES {
         let path = format!("/v1/files/content?tree=files&environment={}&at={commit}&path={file}", environment(number));
         let reply = tokio::time::timeout(READ_WITHIN, client.download(&path)).await.ok()?.ok()?;

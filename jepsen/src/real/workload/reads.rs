@@ -12,7 +12,8 @@ pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::READS + number);
     // A session each: the newest revision that it saw goes from master to master with it. What it reads otherwise is not of it.
-    let (session, process) = (format!("session-{}", number + 1), format!("reads-{}", number + 1));
+    let session = format!("session-{}", number + 1);
+    let process = format!("reads-{}", number + 1);
     let mut newest = 0;
     while !site.stop.is_cancelled() {
         let turn = site.turn().await;

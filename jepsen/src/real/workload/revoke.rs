@@ -59,6 +59,7 @@ async fn prove(load: &Load, process: &str, phantom: &Phantom, rng: &mut ChaCha8R
     let apart = before || load.apart.is(number);
     let accepted = matches!(standing, Ok(KeyStatus::Accepted { .. }));
     let outcome = if standing.is_ok() { Outcome::Done(0) } else { Outcome::Refused };
-    let (minion, master) = (phantom.id.clone(), load.ports[number].master.clone());
+    let minion = phantom.id.clone();
+    let master = load.ports[number].master.clone();
     site.record(process, Op::Authenticate { minion, master, apart, accepted }, outcome, begun);
 }

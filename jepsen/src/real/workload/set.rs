@@ -28,7 +28,8 @@ pub(super) async fn run(load: Load, number: u64) {
         let turn = site.turn().await;
         let Ok(phantom) = load.phantoms.make(&format!("{process}-{count}"), &mut rng) else { return };
         let begun = site.now();
-        let (mut outcome, mut master) = (Outcome::Unknown, String::new());
+        let mut outcome = Outcome::Unknown;
+        let mut master = String::new();
         while site.now() < begun + RESOLVE_TIMEOUT {
             let Some(port) = load.ports.choose(&mut rng) else { return };
             master.clone_from(&port.master);

@@ -51,14 +51,16 @@ mod tests {
 
     fn job(token: &str, state: &str) -> Operation {
         let returns = BTreeMap::from([("a".to_owned(), (state.to_owned(), String::new()))]);
-        let (minions, missing) = (BTreeSet::from(["a".to_owned()]), Vec::new());
+        let minions = BTreeSet::from(["a".to_owned()]);
+        let missing = Vec::new();
         let job = Some(JobSeen { token: token.into(), minions, done: true, returns, missing });
         at("m1", Op::FinalJob { jid: "1".into(), job })
     }
 
     /// One line for each workload.
     fn shown() -> Vec<(Workload, Operation)> {
-        let (a, m) = (|| "a".to_owned(), || "m1".to_owned());
+        let a = || "a".to_owned();
+        let m = || "m1".to_owned();
         let registers = Op::ReadRegisters { mode: ReadMode::Local, at_least: 0, stale: false, values: BTreeMap::new() };
         let decided = Op::Decide { minion: a(), decision: "accept".into(), changed: true };
         let proved = Op::Authenticate { minion: a(), master: m(), apart: false, accepted: false };

@@ -18,7 +18,8 @@ pub(super) async fn run(load: Load) {
         let turn = site.turn().await;
         burst += 1;
         let submissions = (1..=JOBS).map(|number| {
-            let (load, all) = (load.clone(), all.clone());
+            let load = load.clone();
+            let all = all.clone();
             async move {
                 let mut rng = load.site.rng(stream::STORMS + u64::from(burst * JOBS + number));
                 let token = format!("storm-{burst}-{number}");

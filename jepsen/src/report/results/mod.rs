@@ -48,7 +48,8 @@ fn word(verdict: Verdict) -> &'static str {
 /// A run in one line.
 pub fn summary(said: &Value, operations: &[Operation], violations: &[Violation]) -> String {
     let mut faults: BTreeMap<String, [u64; 2]> = BTreeMap::new();
-    let (mut all, mut carried_out) = (0, 0);
+    let mut all = 0;
+    let mut carried_out = 0;
     for operation in operations {
         if let Op::Strike { strike, .. } = &operation.op {
             let counts = faults.entry(crate::check::availability::kind(strike)).or_default();
@@ -172,8 +173,8 @@ impl Results {
                 let place = words.iter().position(|found| *found == word)?;
                 words.get(place.checked_sub(1)?)?.parse::<u64>().ok()
             };
-            let (operations, seconds) =
-                (before("operations").unwrap_or_default(), before("simulated").unwrap_or_default());
+            let operations = before("operations").unwrap_or_default();
+            let seconds = before("simulated").unwrap_or_default();
             self.seeds.insert(seed, [operations, seconds, before("violations").unwrap_or(1)]);
         }
     }
@@ -281,8 +282,11 @@ impl Results {
         for row in self.honest() {
             let of = |name: &str| number(&row.line, name);
             let power = if row.has_power_loss() { "with" } else { "without" };
-            let (mix, verdict, seed) = (&row.mix, &row.verdict, of("seed"));
-            let (operations, done) = (of("operations"), of("carried_out"));
+            let mix = &row.mix;
+            let verdict = &row.verdict;
+            let seed = of("seed");
+            let operations = of("operations");
+            let done = of("carried_out");
             writeln!(
                 f,
                 "| {mix} | {power} | {seed} | {operations} | {done} | {} | {} | {verdict} |",
@@ -306,7 +310,8 @@ impl Results {
         writeln!(f, "|---|---:|---:|---:|---:|")?;
         for (kind, [made, seen]) in faults {
             let gap = |gaps: &BTreeMap<String, Vec<u64>>| cell(gaps.get(kind).and_then(|gaps| Spread::of(gaps)));
-            let (writes, minions) = (gap(&availability.write_gaps_ms), gap(&availability.minion_gaps_ms));
+            let writes = gap(&availability.write_gaps_ms);
+            let minions = gap(&availability.minion_gaps_ms);
             writeln!(f, "| {kind} | {made} | {seen} | {writes} | {minions} |")?;
         }
         Ok(())
@@ -356,7 +361,8 @@ impl Results {
             let took = row.line.get("took_s").and_then(Value::as_f64).unwrap_or_default();
             let first = row.line.get("first_violations").and_then(|all| all.get(0)).and_then(Value::as_str);
             let first: String = first.unwrap_or_default().replace('|', "/").chars().take(LETTERS_MAX).collect();
-            let (mix, seed) = (&row.mix, number(&row.line, "seed"));
+            let mix = &row.mix;
+            let seed = number(&row.line, "seed");
             writeln!(f, "| planted: {name} | caught by real, mix `{mix}`, seed {seed}: {first} | after {took:.0} s |")?;
         }
         Ok(())

@@ -87,7 +87,8 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Result<()> {
     let world = World::up(1, 1).await?;
-    let (shell, mut client) = (Shell::of(&world)?, world.cluster.client(0));
+    let shell = Shell::of(&world)?;
+    let mut client = world.cluster.client(0);
     let token = shell.run("saltern token create page --role admin")?;
     let cookie =
         between(&ask(&world, "POST /ui/login HTTP/1.1", &format!("token={token}")).await?, "set-cookie: ", ";")?

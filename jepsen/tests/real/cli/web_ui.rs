@@ -95,7 +95,8 @@ impl Visit {
     /// Finds the report of the drill in the list, opens it and reads what it came to.
     fn read_the_report(&mut self) -> anyhow::Result<()> {
         self.open("/ui/drills")?;
-        let (name, verdict) = (self.report.name.as_str(), self.report.verdict.as_deref().context("it has a verdict")?);
+        let name = self.report.name.as_str();
+        let verdict = self.report.verdict.as_deref().context("it has a verdict")?;
         let browser = &mut self.browser;
         browser.wait_for("transfer-leader")?;
         browser.tab_to(&format!("main a[href='/ui/drills/{name}']"))?;

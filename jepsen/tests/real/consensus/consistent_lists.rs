@@ -12,7 +12,8 @@ const JOBS: usize = 250;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() -> anyhow::Result<()> {
     let world = World::up(1, 1).await?;
-    let (mut writer, mut reader) = (world.cluster.client(0), world.cluster.client(0));
+    let mut writer = world.cluster.client(0);
+    let mut reader = world.cluster.client(0);
     let submitting = tokio::spawn(async move {
         let mut acknowledged = Vec::new();
         for _ in 0..JOBS {

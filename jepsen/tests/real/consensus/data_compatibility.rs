@@ -194,7 +194,8 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
     let ended = tokio::task::spawn_blocking(move || process.wait()).await??;
     let words = fixture.said();
     ensure!(ended.code() == Some(78), "it ended with {ended}: {words}");
-    let (needs, knows) = (format!("feature level {}", LEVEL + 1), format!("knows up to level {LEVEL}"));
+    let needs = format!("feature level {}", LEVEL + 1);
+    let knows = format!("knows up to level {LEVEL}");
     for part in [needs.as_str(), knows.as_str(), "Nothing is damaged", "install a version on this machine that knows"] {
         ensure!(words.contains(part), "{part:?} is not said: {words}");
     }

@@ -197,7 +197,8 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
 /// Moves the second master's data to a small disk of its own.
 async fn move_to_small_disk(fixture: &mut Fixture) -> anyhow::Result<Volume> {
     fixture.world.kill_master(1)?;
-    let (data, kept) = (fixture.data(1), fixture.world.dir.path().join("kept"));
+    let data = fixture.data(1);
+    let kept = fixture.world.dir.path().join("kept");
     std::fs::rename(&data, &kept)?;
     std::fs::create_dir(&data)?;
     let volume = Volume::make(fixture.world.dir.path().join("volume.img"), data.clone())?;

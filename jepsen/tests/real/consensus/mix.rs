@@ -14,7 +14,8 @@ fn holds(mix: &str, seed: u32, more: &[&str]) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-jepsen"));
     command.args(["real", "--mix", mix, "--seed", &seed.to_string(), "--seconds", &SECONDS.to_string()]).args(more);
     let output = command.output().expect("the program that cargo built runs");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     println!("{out}");
     assert!(output.status.success(), "{mix}: {}\n{err}", output.status);
     let summary: serde_json::Value = serde_json::from_str(out.lines().last().unwrap_or_default()).expect("a summary");

@@ -203,9 +203,11 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
     cluster.wait(2, "the far master to be an active learner", "/v1/cluster/status", settled).await?;
 
     // A minion that knows no other master attaches to the learner, and its key is decided elsewhere.
-    let (minion, far) = (&cluster.fleet.minions[0], &cluster.fleet.masters[2]);
+    let minion = &cluster.fleet.minions[0];
+    let far = &cluster.fleet.masters[2];
     std::fs::create_dir_all(&minion.dir)?;
-    let (port, pin) = (cluster.fleet.ports().session, &cluster.ca_fingerprint);
+    let port = cluster.fleet.ports().session;
+    let pin = &cluster.ca_fingerprint;
     let data = minion.data();
     let config = format!(
         "id: {}\nmaster:\n  - {}:{port}\nca_fingerprint: {pin}\ndata_dir: {}\n",

@@ -30,7 +30,8 @@ impl Fixture {
     /// Three masters under load, and a copy of the second one's directory.
     async fn new() -> anyhow::Result<Self> {
         let mut world = World::up(3, 1).await?;
-        let (mut client, stop) = (world.cluster.client_of(&[0, 1, 2]), CancellationToken::new());
+        let mut client = world.cluster.client_of(&[0, 1, 2]);
+        let stop = CancellationToken::new();
         let stopped = stop.clone();
         let load = tokio::spawn(async move {
             let mut acknowledged = Vec::new();

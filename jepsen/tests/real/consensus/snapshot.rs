@@ -100,9 +100,12 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
     .await?;
     let status = world.cluster.client(leader).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
 
-    let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let written = Arc::new(AtomicU64::new(0));
     let writer = {
-        let (stop, written, mut client) = (Arc::clone(&stop), Arc::clone(&written), world.cluster.client_of(&others));
+        let stop = Arc::clone(&stop);
+        let written = Arc::clone(&written);
+        let mut client = world.cluster.client_of(&others);
         tokio::spawn(async move {
             let mut value = 100_000_u64;
             while !stop.load(Ordering::Relaxed) {
@@ -161,7 +164,8 @@ async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> 
     let entries = figure(&world, 0, "saltern_raft_applied_index")?;
     ensure!(entries < 1000.0, "{entries} entries would be enough for a snapshot by themselves");
     until("a snapshot, and the log to be short", || {
-        let (index, log) = (figure(&world, 0, "saltern_snapshot_index")?, figure(&world, 0, "saltern_raft_log_bytes")?);
+        let index = figure(&world, 0, "saltern_snapshot_index")?;
+        let log = figure(&world, 0, "saltern_raft_log_bytes")?;
         Ok(index > 0.0 && log < 3.0 * 1024.0 * 1024.0)
     })
     .await?;

@@ -46,7 +46,8 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let limit = world.dir.path().join("limit");
     let allow = |minions: usize| std::fs::write(&limit, minions.to_string());
     allow(2 * WIDTH)?;
-    let (marks, allowed) = (file.display(), limit.display());
+    let marks = file.display();
+    let allowed = limit.display();
     let wait = format!(
         "place=$(grep -c start {marks}); while sleep 0.3 && [ -e {allowed} ]; do [ $place -gt 0$(cat {allowed}) ] || break; done"
     );

@@ -46,7 +46,9 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
     let path = lab.run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH")).context("run ops/setup --all")?;
     let free = || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
-    let (vault, web, dir) = (free()?, free()?, lab.world.dir.path().to_owned());
+    let vault = free()?;
+    let web = free()?;
+    let dir = lab.world.dir.path().to_owned();
     let tools = format!("export PATH={path} VAULT_ADDR=http://{vault} VAULT_TOKEN=root");
     let serve = |line: String| {
         Process::start(
@@ -203,14 +205,16 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     lab.run("saltern snapshot save $LAB/archive")?;
     let cluster = lab.world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster;
     (0..3).try_for_each(|master| lab.world.kill_master(master))?;
-    let (cluster, root_key) = (cluster.to_string(), lab.world.cluster.fleet.root_key());
+    let cluster = cluster.to_string();
+    let root_key = lab.world.cluster.fleet.root_key();
     let words = [["recover", "apply", "--confirm", &cluster], root_key.each_ref().map(String::as_str)].concat();
     let recovered = master_command(&lab.world, 0, &words)?;
     ensure!(recovered.status.success(), "{}", said(&recovered));
     start(&mut lab, 0).await?;
     lab.run(arrive)?;
 
-    let (archive, data) = (lab.world.dir.path().join("archive"), lab.world.cluster.fleet.masters[0].data());
+    let archive = lab.world.dir.path().join("archive");
+    let data = lab.world.cluster.fleet.masters[0].data();
     lab.world.kill_master(0)?;
     fs::remove_dir_all(&data)?;
     restore(&lab.world, 0, &archive)?;

@@ -18,7 +18,8 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
     let mut world = World::up(3, 0).await?;
     let mut revisions = vec![push(&world, 0, "of the first masters")?];
     for old in 0..3 {
-        let (asked, name) = ((old + 1) % 3, format!("master-{}", old + 1));
+        let asked = (old + 1) % 3;
+        let name = format!("master-{}", old + 1);
         eventually(async || {
             let removed = world.saltern(&[asked], &["cluster", "remove", &name, "--yes"])?;
             ensure!(removed.status.success(), "{}", said(&removed));

@@ -94,7 +94,8 @@ fn command(world: &World, scenario: &Scenario, cluster: &str, more: &[&str]) -> 
     let file = world.dir.path().join(format!("{}.yaml", scenario.id));
     // What is JSON is YAML.
     std::fs::write(&file, serde_json::to_string_pretty(scenario)?)?;
-    let (file, reports) = (file.display().to_string(), world.dir.path().join("reports").display().to_string());
+    let file = file.display().to_string();
+    let reports = world.dir.path().join("reports").display().to_string();
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
     command.args(["drill", "run", &file, "--confirm", cluster, "--reports", &reports, "-o", "json"]).args(more);
     command.env("SALTERN_SERVER", world.cluster.fleet.server_list()).env("NO_COLOR", "1");
@@ -126,7 +127,8 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
     for (name, leaves_out) in SHORT {
         world.cluster.wait_for_voters(3).await?;
         let ran = drill(&world, &short(name)?, &cluster, &["--sacrifice", "minion-4"])?;
-        let (report, findings) = (&ran.1, &ran.1["findings"]);
+        let report = &ran.1;
+        let findings = &ran.1["findings"];
         println!("{name}: {}, {} ms; left out: {leaves_out}", findings["verdict"], report["took_ms"]);
         assert_eq!(ran.0.status.code(), Some(0), "{name}: {}", said(&ran.0));
         passed(&ran);
@@ -150,7 +152,8 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
 /// Neither where drills are not allowed, nor on another cluster than was meant. Allows them, and gives the cluster's id.
 async fn nothing_begins_that_may_not(world: &mut World) -> anyhow::Result<String> {
     let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
-    let (cluster, crash) = (status.cluster.to_string(), short("leader-crash")?);
+    let cluster = status.cluster.to_string();
+    let crash = short("leader-crash")?;
     let (refused, _) = drill(world, &crash, &cluster, &[])?;
     assert_eq!(refused.status.code(), Some(2), "{}", said(&refused));
     for words in ["drills_allowed true", "the drill is not begun: see above"] {
@@ -336,12 +339,14 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     child.kill().await?;
     let drill = view.lease.context("it has a lease")?.drill;
     let undos = vec![accept, Undo::Undrain { master: "master-3".into() }];
-    let (undo_list, notes) = (UndoList { version: 100, undos }, notes_file(&drill, "minion-1"));
+    let undo_list = UndoList { version: 100, undos };
+    let notes = notes_file(&drill, "minion-1");
     let word = DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, undo_list };
     for number in 0..3 {
         world.cluster.client(number).post::<_, DrillView>("/v1/drill", &word).await?;
     }
-    let (change, master) = (MemberChange::Drain, "master-3".to_owned());
+    let change = MemberChange::Drain;
+    let master = "master-3".to_owned();
     let request = MemberRequest { change, master, master_list: None, dry_run: false };
     client.post::<_, MemberAnswer>("/v1/cluster/members", &request).await?;
     key_becomes(&world, KeyState::Accepted).await?;

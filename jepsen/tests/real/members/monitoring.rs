@@ -109,7 +109,8 @@ fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
         let text = std::fs::read_to_string(dir.join("log"))?;
         text.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned())).collect()
     };
-    let (master, minion) = (read(&fleet.masters[0].dir)?, read(&fleet.minions[0].dir)?);
+    let master = read(&fleet.masters[0].dir)?;
+    let minion = read(&fleet.minions[0].dir)?;
     for line in master.iter().chain(&minion) {
         ensure!(line["timestamp"].is_string() && line["level"].is_string() && line["message"].is_string(), "{line}");
     }
@@ -167,7 +168,9 @@ async fn a_freeze_is_borne(world: &World, socket: &UnixDatagram) -> anyhow::Resu
 
 /// Waits until all of `wanted` was said, in this order, and one of `statuses` beside it.
 async fn hear(socket: &UnixDatagram, wanted: &[&str], statuses: &[&str]) -> anyhow::Result<()> {
-    let (mut said, mut left, mut status) = (Vec::new(), wanted.iter().peekable(), statuses.is_empty());
+    let mut said = Vec::new();
+    let mut left = wanted.iter().peekable();
+    let mut status = statuses.is_empty();
     let listen = async {
         let mut bytes = [0; 4096];
         while left.peek().is_some() || !status {

@@ -45,7 +45,8 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
     // Another moment of work with every master there.
     tokio::time::sleep(4 * EVERY).await;
     stop.cancel();
-    let (submitted, marks) = (stream.await??, marking.await??);
+    let submitted = stream.await??;
+    let marks = marking.await??;
     println!("{} jobs for all minions, {} for real minions", submitted.len(), marks.submitted.len());
     ensure!(submitted.len() >= 6 && marks.submitted.len() >= 6, "there was no stream");
     settle(&world, &mut swarm, &submitted).await?;

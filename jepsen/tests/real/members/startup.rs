@@ -96,7 +96,8 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
     })
     .await?;
     world.kill_master(2)?;
-    let (config, address) = (world.cluster.fleet.masters[2].config(), world.cluster.fleet.masters[2].address);
+    let config = world.cluster.fleet.masters[2].config();
+    let address = world.cluster.fleet.masters[2].address;
     let moved = std::net::Ipv4Addr::from_bits(address.to_bits() + 10).to_string();
     for (flag, value, key) in [
         ("--interface", moved.as_str(), "`advertise: "),

@@ -19,9 +19,10 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
     let mut world = World::up(masters, 1).await?;
     let shell = Shell::of(&world)?;
     let fleet = &mut world.cluster.fleet;
-    let (data, config) =
-        (fleet.minions[0].data().display().to_string(), fleet.minions[0].config().display().to_string());
-    let (program, environment) = (fleet.binaries().minion.clone(), fleet.minions[0].environment.clone());
+    let data = fleet.minions[0].data().display().to_string();
+    let config = fleet.minions[0].config().display().to_string();
+    let program = fleet.binaries().minion.clone();
+    let environment = fleet.minions[0].environment.clone();
 
     // As after a power cut: the sessions of the first agent still stand when the next one attaches.
     let first = fleet.minions[0].process.take().context("it runs")?;

@@ -61,8 +61,8 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     let mut world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
     let fleet = &mut world.cluster.fleet;
-    let (data, config) =
-        (fleet.minions[0].data().display().to_string(), fleet.minions[0].config().display().to_string());
+    let data = fleet.minions[0].data().display().to_string();
+    let config = fleet.minions[0].config().display().to_string();
     fleet.minions[0].process.take().context("it runs")?.kill();
     shell.run(&format!("sed -i '/^id:/d' {config} && rm -r {data} && hostname localhost.localdomain"))?;
     shell.says(&format!("timeout 60 saltern-minion run -c {config}"), 75, &["give this host a name, or set `id`"])?;

@@ -43,7 +43,9 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     let clock = SystemClock::new();
     world.start_master(3)?;
     let mut client = world.cluster.client_of(&[0, 1, 2]);
-    let (mut jids, mut here, mut still) = (Vec::new(), 0, 0);
+    let mut jids = Vec::new();
+    let mut here = 0;
+    let mut still = 0;
     while still < STILL_JOBS {
         let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.2)]);
         jids.push(jobs::submit(&mut client, &sleep).await?.jid);

@@ -114,7 +114,8 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let number = busiest(&world).await?;
     let others = others_of(number);
     let name = |world: &World, number: usize| world.cluster.fleet.masters[number].name.clone();
-    let (to, third) = (name(&world, number), name(&world, others[0]));
+    let to = name(&world, number);
+    let third = name(&world, others[0]);
     let mut burst = world.burst("moved", JOB_SECONDS)?;
     burst.submit(&mut world.cluster.client(0)).await?;
     started(&burst).await?;
@@ -176,7 +177,8 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
 /// A master that cannot take minions is named, with what to do.
 async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow::Result<()> {
     let name = |world: &World, number: usize| world.cluster.fleet.masters[number].name.clone();
-    let (draining, dead) = (name(world, others[1]), name(world, number));
+    let draining = name(world, others[1]);
+    let dead = name(world, number);
     let check = |world: &World, arguments: &[&str], code: i32, parts: &[&str]| {
         let output = world.saltern(&[others[0]], arguments)?;
         let words = String::from_utf8_lossy(&output.stderr).into_owned();

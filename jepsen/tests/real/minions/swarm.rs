@@ -152,7 +152,8 @@ async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
         ensure!(is_whole(&view), "missing: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
         steps.end("every minion has answered a ping, and all of it is committed");
         let after = Group::look(world)?;
-        let (elections, unanswered) = (after.term - before.term, after.unanswered - before.unanswered);
+        let elections = after.term - before.term;
+        let unanswered = after.unanswered - before.unanswered;
         println!(
             "… meanwhile {elections} elections; {unanswered} heartbeats were not answered, the longest took {:.1} ms of {:.1} ms",
             after.longest * 1e3,

@@ -51,7 +51,9 @@ fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
     let address = |port| Address::new("127.9.9.9", port);
     let endpoints =
         Endpoints { fanout: address(4505), session: address(4506), mesh: address(4510), api: address(4511) };
-    let (name, region, zone) = (name.to_owned(), "default".to_owned(), "default".to_owned());
+    let name = name.to_owned();
+    let region = "default".to_owned();
+    let zone = "default".to_owned();
     let joiner = Joiner { name, public_key: key, endpoints, region, zone, level: LEVEL };
     let guess = JoinSecret("00".repeat(16));
     // Before joiners signed, this was answered with the state secret.
@@ -103,7 +105,8 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
     let world = World::up(1, 0).await?;
     let ca = world.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
-    let (master, port) = (&world.cluster.fleet.masters[0], world.cluster.fleet.ports().api);
+    let master = &world.cluster.fleet.masters[0];
+    let port = world.cluster.fleet.ports().api;
     let name = "x".repeat(900_000);
     for forgery in forgeries(&name, PublicKey([1; 32]))? {
         let (_, answer) = stranger.join((master.address, port).into(), &forgery).await?;

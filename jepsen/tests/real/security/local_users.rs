@@ -62,8 +62,9 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
         std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
         chown(&path, Some(owner), Some(owner)).map(|()| path)
     };
-    let (safe, victim, home) =
-        (dir("private", 0, 0o700)?, dir("victim", 0, 0o755)?, dir("home", USER, 0o700)?);
+    let safe = dir("private", 0, 0o700)?;
+    let victim = dir("victim", 0, 0o755)?;
+    let home = dir("home", USER, 0o700)?;
     let [archive, new_key] = ["archive", "root.key"].map(|name| safe.join(name).display().to_string());
     save(&world, &[0], Path::new(&archive))?;
     let held = world.cluster.fleet.root_key();
@@ -103,8 +104,8 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Result<()> {
     let Some(world) = open_world().await? else { return Ok(()) };
-    let (cli, socket) =
-        (publish(&world, &world.cluster.fleet.binaries().cli)?, world.cluster.fleet.masters[0].socket());
+    let cli = publish(&world, &world.cluster.fleet.binaries().cli)?;
+    let socket = world.cluster.fleet.masters[0].socket();
     let ask = |user| Command::new(&cli).args(["key", "list"]).env("SALTERN_SERVER", &socket).uid(user).output();
     // Repeated, because a master closes idle connections and this machine may be slow.
     let hog = async {
@@ -127,7 +128,8 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_join_token_on_the_command_line_is_refused() -> anyhow::Result<()> {
     let world = World::up(1, 0).await?;
-    let (token, data) = (world.cluster.join_token(1).await?, world.dir.path().join("joiner"));
+    let token = world.cluster.join_token(1).await?;
+    let data = world.dir.path().join("joiner");
     let refused = master_command(&world, 0, &["join", &token, "--data-dir", &data.display().to_string()])?;
     let told = said(&refused);
     ensure!(refused.status.code() == Some(64) && told.contains("sees a token on the command line"), "{told}");

@@ -204,7 +204,8 @@ async fn rubbish(testbed: Arc<Testbed>) {
 
 /// How long a job takes until every minion's answer is committed.
 async fn time(world: &World, master: usize, job: &Submit, minions: usize) -> anyhow::Result<Duration> {
-    let (clock, mut client) = (SystemClock::new(), world.cluster.client(master));
+    let clock = SystemClock::new();
+    let mut client = world.cluster.client(master);
     let mut returned = 0;
     let mut jid = None;
     let follow = async {
@@ -326,7 +327,8 @@ async fn named(world: &World, masters: &[usize], who: &str, labels: &[&str]) -> 
 async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named() -> anyhow::Result<()> {
     let world = World::of(Wish { masters: 3, minions: 1, master_extra: CALM.into(), ..Wish::default() }).await?;
     let mut fleet = swarm::attach(&world, MINIONS, "").await?;
-    let (loud, mute) = (rogue(&world, "rogue-flood").await?, rogue(&world, "rogue-deaf").await?);
+    let loud = rogue(&world, "rogue-flood").await?;
+    let mute = rogue(&world, "rogue-deaf").await?;
     world.cluster.accept_all(0).await?;
     let _watching: Vec<Watching> =
         (0..3).map(|master| watch_events(&world, master, &notices(&world, master))).collect::<anyhow::Result<_>>()?;
@@ -357,7 +359,8 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     offered.ttl_ms = Some(3_000);
     let offered = jobs::submit(&mut world.cluster.client(0), &offered).await?.jid;
 
-    let (mut quiet, mut busy) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let mut quiet = [Vec::new(), Vec::new()];
+    let mut busy = [Vec::new(), Vec::new()];
     for number in 0..ROUNDS_MAX {
         for (rounds, is_attack) in [(&mut quiet, false), (&mut busy, true)] {
             lead.send_replace(is_attack);
@@ -379,7 +382,8 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         testbed.rubbish.load(Relaxed)
     );
     for (what, quiet, busy) in [("one neighbour", &quiet[0], &busy[0]), ("all neighbours", &quiet[1], &busy[1])] {
-        let (usual, beside) = (median(quiet.clone()), median(busy.clone()));
+        let usual = median(quiet.clone());
+        let beside = median(busy.clone());
         println!("p99 of a job to {what}: {usual:?} usually {quiet:?}, {beside:?} beside offenders {busy:?}");
         ensure!(is_fair(quiet, busy), "jobs to {what} took {beside:?}, and {usual:?} before");
     }
@@ -387,7 +391,8 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     for (before, after) in before.iter().zip(&after) {
         ensure!(after.saturating_sub(*before) <= GROWTH_KIB, "a master grew from {before} to {after} KiB");
     }
-    let (hog, rubbish) = (HOG.to_string(), RUBBISH.to_string());
+    let hog = HOG.to_string();
+    let rubbish = RUBBISH.to_string();
     // Four of them are at the first master. The fifth is where it went when it came, which is not for the test to say.
     for (masters, who, labels) in [
         (&[0][..], "rogue-flood", vec!["session_rate"]),

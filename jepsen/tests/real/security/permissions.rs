@@ -199,7 +199,8 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_that_was_away() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    let (file, socket) = (dir.path().join("audit.log").display().to_string(), dir.path().join("syslog"));
+    let file = dir.path().join("audit.log").display().to_string();
+    let socket = dir.path().join("syslog");
     let master_extra = format!("audit_file: {file}\naudit_syslog: {}\n", socket.display());
     let mut world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
     let shell = Shell::of(&world)?;
@@ -213,7 +214,8 @@ async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_t
     world.start_master(0)?;
     shell.until("saltern config set job_ttl_ms 77777")?;
     shell.until(&format!("grep 77777 {file} && ! grep first {file}"))?;
-    let (mut heard, mut bytes) = (String::new(), [0; 4096]);
+    let mut heard = String::new();
+    let mut bytes = [0; 4096];
     while !heard.contains("77777") {
         let len = tokio::time::timeout(PATIENCE, syslog.recv(&mut bytes)).await??;
         heard += std::str::from_utf8(&bytes[..len])?;

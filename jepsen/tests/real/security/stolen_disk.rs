@@ -22,7 +22,8 @@ const STOLEN: usize = 2;
 /// Copies the data directory of a master that is switched off for it.
 async fn steal(world: &mut World) -> anyhow::Result<PathBuf> {
     world.kill_master(STOLEN)?;
-    let (data, loot) = (world.cluster.fleet.masters[STOLEN].data(), world.dir.path().join("loot"));
+    let data = world.cluster.fleet.masters[STOLEN].data();
+    let loot = world.dir.path().join("loot");
     let copied = Command::new("cp").arg("-r").arg(&data).arg(&loot).output()?;
     ensure!(copied.status.success(), "{}", said(&copied));
     world.start_master(STOLEN)?;
@@ -86,8 +87,10 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
 
     // The shipped commands want the root key, and that of another cluster does not do.
     let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
-    let (dir, own) = (loot.display().to_string(), world.dir.path().join("own.key").display().to_string());
-    let (cluster, secret) = (status.cluster.to_string(), world.cluster.fleet.root_key()[3].clone());
+    let dir = loot.display().to_string();
+    let own = world.dir.path().join("own.key").display().to_string();
+    let cluster = status.cluster.to_string();
+    let secret = world.cluster.fleet.root_key()[3].clone();
     let elsewhere = world.dir.path().join("elsewhere").display().to_string();
     let init = ["init", "--data-dir", &elsewhere, "--root-key", &own, "--passphrase-file", &secret];
     let bootstrapped = master_command(&world, STOLEN, &init)?;

@@ -112,7 +112,9 @@ impl Fixture {
     }
 
     fn the_pages_show_it(&self, plan: &str) -> anyhow::Result<()> {
-        let (mut browser, base, jid) = (Browser::start()?, self.address(0), &plan[..20]);
+        let mut browser = Browser::start()?;
+        let base = self.address(0);
+        let jid = &plan[..20];
         browser.open(&format!("{base}/ui/"))?;
         browser.tab_to("#token")?;
         browser.type_in(&self.run("cat master-1/data/api.token")?)?;
@@ -200,9 +202,11 @@ impl Fixture {
         self.run(
             "umask 077; saltern token create ci --role operator --function 'state.*plan' --target minion-4 > token",
         )?;
-        let (server, ca) = (self.address(self.survivor()), &self.world.cluster.ca_fingerprint);
+        let server = self.address(self.survivor());
+        let ca = &self.world.cluster.ca_fingerprint;
         let limited = format!("saltern --server {server} --ca-fingerprint {ca} --token-file token");
-        let (plain, with_code) = (self.plan("'*'", 0, &[])?, self.plan("minion-4 'pillar={a: b}'", 0, &[])?);
+        let plain = self.plan("'*'", 0, &[])?;
+        let with_code = self.plan("minion-4 'pillar={a: b}'", 0, &[])?;
         let seen = self.says(&format!("{limited} apply {plain} --show"), 0, &["Minions: 1 with changes."])?;
         ensure!(!seen.contains("minion-2"), "{seen}");
         self.says(&format!("{limited} apply {plain}"), 77, &["may not reach"])?;

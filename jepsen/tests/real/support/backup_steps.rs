@@ -60,7 +60,8 @@ impl Writer {
     }
 
     fn begin(world: &World, masters: &[usize], with_jobs: bool) -> Self {
-        let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let written = Arc::new(AtomicU64::new(0));
         let client = world.cluster.client_of(masters);
         let task = tokio::spawn(write(client, with_jobs, Arc::clone(&stop), Arc::clone(&written)));
         Self { stop, written, task }
@@ -92,7 +93,8 @@ async fn write(
 ) -> anyhow::Result<Acknowledged> {
     let mut all = Acknowledged::default();
     let ping = jobs::job(TargetKind::Glob, "minion-1", "test.ping", &[]);
-    let (mut value, mut after) = (FIRST, 0);
+    let mut value = FIRST;
+    let mut after = 0;
     while !stop.load(Ordering::Relaxed) {
         value += 1;
         let upto = client.put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value)).await?.revision.0;

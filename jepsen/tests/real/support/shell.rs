@@ -17,7 +17,8 @@ pub struct Shell {
 
 impl Shell {
     pub fn of(world: &World) -> anyhow::Result<Self> {
-        let (lab, fleet) = (world.dir.path().to_owned(), &world.cluster.fleet);
+        let lab = world.dir.path().to_owned();
+        let fleet = &world.cluster.fleet;
         std::fs::create_dir(lab.join("bin"))?;
         for name in ["saltern", "salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
             std::os::unix::fs::symlink(&fleet.binaries().cli, lab.join("bin").join(name))?;

@@ -253,7 +253,8 @@ fn copy_attributes(old: &Place<'_>, new: &File) {
     // What the directory's default ACL gave it, the old file may not have had.
     let _ = rustix::fs::fremovexattr(new, "system.posix_acl_access");
     let Ok(old) = old.open(OFlags::RDONLY) else { return };
-    let (mut names, mut value) = (vec![0u8; XATTR_BYTES_MAX], vec![0u8; XATTR_BYTES_MAX]);
+    let mut names = vec![0u8; XATTR_BYTES_MAX];
+    let mut value = vec![0u8; XATTR_BYTES_MAX];
     let len = rustix::fs::flistxattr(&old, &mut names[..]).unwrap_or(0);
     let is_kept =
         |name: &&[u8]| name.starts_with(b"user.") || name.starts_with(b"system.") || *name == b"security.selinux";

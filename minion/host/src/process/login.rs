@@ -49,7 +49,8 @@ struct User {
 impl Login {
     /// Reads `runas`, `group`, `cwd`, `umask`, `env` and `clean_env`.
     pub(super) async fn read(program: &Program) -> Result<Self, FunctionError> {
-        let (runas, group) = (&program.runas, &program.group);
+        let runas = &program.runas;
+        let group = &program.group;
         let own = rustix::process::geteuid();
         let uid = own.as_raw().to_string();
         let user = match (User::find(runas.as_ref().unwrap_or(&uid)).await, &runas) {

@@ -30,7 +30,8 @@ const GRACE: Duration = Duration::from_secs(2);
 
 /// Runs `program` to its end.
 pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionError> {
-    let (login, mark) = (Login::read(program).await?, mark(context));
+    let login = Login::read(program).await?;
+    let mark = mark(context);
     let checked = CheckedPaths::of(program, &login)?;
     let mut command = command(program, &login, &checked, &mark);
     let (reader, stdout) = open_pipe(&login)?;
@@ -142,7 +143,8 @@ async fn execute(
         retcode = 1;
     }
     let mut outputs = outputs.into_iter();
-    let (stdout, stderr) = (outputs.next().unwrap_or_default(), outputs.next().unwrap_or_default());
+    let stdout = outputs.next().unwrap_or_default();
+    let stderr = outputs.next().unwrap_or_default();
     Ok(Ran { program: program.name().to_owned(), pid, retcode, timed_out: timed_out.is_some(), stdout, stderr })
 }
 

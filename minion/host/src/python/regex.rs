@@ -66,7 +66,9 @@ impl Regex {
 
     /// `re.sub`; a `count` of 0 replaces all. Unlike in Rust, an empty match right behind another match counts.
     pub fn replace(&self, text: &str, replacement: &str, count: usize) -> Result<String, FunctionError> {
-        let (mut replaced, mut copied, mut from) = (String::new(), 0, 0);
+        let mut replaced = String::new();
+        let mut copied = 0;
+        let mut from = 0;
         for _ in 0..if count == 0 { usize::MAX } else { count } {
             let Some(groups) = self.search(text, from)? else { break };
             let Some(found) = groups.get(0) else { break };
@@ -97,7 +99,8 @@ impl Regex {
             let number = name.parse().ok().or_else(|| self.0.capture_names().position(|it| it == Some(name)))?;
             (number < groups.len()).then(|| groups.get(number).map_or("", |found| found.as_str()))
         };
-        let (mut expanded, mut rest) = (String::new(), replacement);
+        let mut expanded = String::new();
+        let mut rest = replacement;
         while let Some((plain, escape)) = rest.split_once('\\') {
             expanded += plain;
             let digits = |radix, most| escape.chars().take(most).take_while(|digit| digit.is_digit(radix)).count();
@@ -129,7 +132,8 @@ fn translate(pattern: &str) -> String {
         .skip(1)
         .any(|rest| rest.chars().take_while(char::is_ascii_lowercase).any(|flag| flag == 'm'));
     let literal = |sign: char| format!("\\x{:02x}", u32::from(sign));
-    let (mut translated, mut in_class) = (String::new(), false);
+    let mut translated = String::new();
+    let mut in_class = false;
     let mut letters = pattern.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {

@@ -66,7 +66,8 @@ impl Checksum {
 }
 
 fn digest<D: Digest>(content: &mut dyn Read) -> io::Result<String> {
-    let (mut hash, mut buffer) = (D::new(), vec![0; 64 * 1024]);
+    let mut hash = D::new();
+    let mut buffer = vec![0; 64 * 1024];
     loop {
         match content.read(&mut buffer)? {
             0 => return Ok(hex::encode(hash.finalize())),

@@ -90,8 +90,8 @@ impl Origin {
         let checksum = if given.contains('/') {
             let list = self.get(host, &given)?;
             self.check_signature(host, &list, "source_hash_sig")?;
-            let (named, name) =
-                (self.args.text("source_hash_name")?.unwrap_or_default(), self.args.text("name")?.unwrap_or_default());
+            let named = self.args.text("source_hash_name")?.unwrap_or_default();
+            let name = self.args.text("name")?.unwrap_or_default();
             let names = [&named, name.rsplit('/').next().unwrap_or_default(), self.file_name()];
             Checksum::find(&String::from_utf8_lossy(&list.bytes()?), &names)
         } else {
@@ -119,7 +119,8 @@ impl Origin {
     /// Fails unless `fetched` has the hash that the state names, if it names one.
     pub fn check_hash(&self, host: &Host, fetched: &Fetched) -> Result<(), FunctionError> {
         let Some(Checksum { algorithm, digits }) = self.checksum(host)? else { return Ok(()) };
-        let (name, url) = (algorithm.name, without_password(&self.url));
+        let name = algorithm.name;
+        let url = without_password(&self.url);
         let actual = (algorithm.digest)(&mut fetched.open()?).map_err(cannot("read", &url))?;
         if actual != *digits {
             return Err(FunctionError::Failed(format!(
@@ -174,7 +175,8 @@ impl Origin {
         let signers: Vec<&str> =
             valid.flat_map(|line| [line.split(' ').next(), line.rsplit(' ').next()]).flatten().collect();
         let has_signed = |key: &String| signers.iter().any(|signer| signer.eq_ignore_ascii_case(key));
-        let (any, all) = (self.args.texts("signed_by_any")?, self.args.texts("signed_by_all")?);
+        let any = self.args.texts("signed_by_any")?;
+        let all = self.args.texts("signed_by_all")?;
         let holds = if any.is_empty() && all.is_empty() {
             ran.retcode == 0 && !signers.is_empty()
         } else {

@@ -86,7 +86,8 @@ fn change_gecos(host: &HostMut, args: &Args) -> Outcomes {
 }
 
 fn membership(host: &HostMut, args: &Args, wanted: bool) -> Outcomes {
-    let (group, user) = (Group::existing(host, &name(args)?)?, args.word("username", NAME_SIGNS)?);
+    let group = Group::existing(host, &name(args)?)?;
+    let user = args.word("username", NAME_SIGNS)?;
     if group.members.contains(&user) == wanted {
         return Ok(json!(true).into());
     }

@@ -75,7 +75,9 @@ pub(super) fn gid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
 fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionError> {
     args.at_most_one(&["members", "addusers"])?;
     args.at_most_one(&["members", "delusers"])?;
-    let (members, added, deleted) = (names(args, "members")?, names(args, "addusers")?, names(args, "delusers")?);
+    let members = names(args, "members")?;
+    let added = names(args, "addusers")?;
+    let deleted = names(args, "delusers")?;
     if let Some(user) = added.iter().find(|user| deleted.contains(user)) {
         return Err(ArgumentError(format!("{user} stands in both addusers and delusers: choose one")).into());
     }

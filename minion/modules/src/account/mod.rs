@@ -81,7 +81,9 @@ impl Row for User {
 
     fn parse(row: &str) -> Option<Self> {
         let [name, _, uid, gid, gecos, home, shell] = row.split(':').collect::<Vec<_>>()[..] else { return None };
-        let (uid, gid, mut parts) = (uid.parse().ok()?, gid.parse().ok()?, gecos.splitn(GECOS.len(), ','));
+        let uid = uid.parse().ok()?;
+        let gid = gid.parse().ok()?;
+        let mut parts = gecos.splitn(GECOS.len(), ',');
         let gecos = GECOS.map(|_| parts.next().unwrap_or_default().into());
         Some(Self { name: name.into(), uid, gid, gecos, home: home.into(), shell: shell.into() })
     }

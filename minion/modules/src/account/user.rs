@@ -40,7 +40,8 @@ pub(crate) const STATES: &[State] = &[
 const NO_HOME: &str = "homeDoesNotExist";
 
 fn present(host: &Host, args: &Args) -> Looked {
-    let (name, args) = (name(args)?, args.clone());
+    let name = name(args)?;
+    let args = args.clone();
     let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
         Password::read(&args)?;
         useradd(host, &args)?;
@@ -66,7 +67,8 @@ fn absent(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("User {name} is not present"));
     };
     let userdel = host.tool("userdel").args(args.switches(&[("purge", "--remove"), ("force", "--force")])?).arg(&name);
-    let (mut changes, group) = (json!({&name: "removed"}), host.group_name(user.gid));
+    let mut changes = json!({&name: "removed"});
+    let group = host.group_name(user.gid);
     Found::differs(StateResult::new(format!("User {name} set for removal"), changes.clone()), move |host| {
         host.run(&userdel)?.checked()?;
         if host.gid(&group).is_none() {
@@ -179,7 +181,8 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
 
 /// The groups that the user should be a member of, if they differ. Neither its primary group nor its namesake counts.
 fn other_groups(host: &Host, user: &User, primary: Option<u32>, args: &Args) -> Result<Option<Vec<String>>, FunctionError> {
-    let (current, mut wanted) = (user.memberships(host)?, BTreeSet::from_iter(names(args, "groups")?));
+    let current = user.memberships(host)?;
+    let mut wanted = BTreeSet::from_iter(names(args, "groups")?);
     for group in names(args, "optional_groups")? {
         wanted.extend(Group::find(host, &group, false)?.map(|_| group));
     }

@@ -57,7 +57,8 @@ impl Record {
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["skip_files_list_verify", "skip_verify"])?;
     args.at_most_one(&["clean", "clean_parent"])?;
-    let (name, record) = (absolute(host, args, "name")?, Record::read(host, args)?);
+    let name = absolute(host, args, "name")?;
+    let record = Record::read(host, args)?;
     if host.metadata(&name)?.is_some_and(|found| found.is_file()) {
         return Err(cannot("extract to", name)("it is a file"));
     }
@@ -68,7 +69,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
     }
     let origin = Origin::choose(host, args)?;
-    let (format, owner) = (Format::of(args, origin.file_name())?, Ownership::read(args)?);
+    let format = Format::of(args, origin.file_name())?;
+    let owner = Ownership::read(args)?;
     let lacks_unzip = (format == Format::Zip && host.which("unzip").is_none()).then(|| "unzip is not installed".into());
     if let Some(complaint) = origin.lacking(host).or(lacks_unzip) {
         return Found::lacking(complaint);
@@ -84,7 +86,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 
 impl Extraction {
     fn compare(self, host: &Host) -> Looked {
-        let (args, version) = (&self.args, self.version(host)?);
+        let args = &self.args;
+        let version = self.version(host)?;
         let is_known = self.record.is(&version);
         if is_known && args.flag("skip_files_list_verify", false)? && host.is_dir(&self.dir) {
             return Found::as_wanted("The archive has the hash of the one that was extracted");
@@ -118,7 +121,8 @@ impl Extraction {
     }
 
     fn foretold(&self) -> StateResult {
-        let (url, dir) = (without_password(&self.origin.url), self.dir.display());
+        let url = without_password(&self.origin.url);
+        let dir = self.dir.display();
         StateResult::new(format!("Archive {url} would be extracted to {dir}/"), json!({"extracted": url}))
     }
 
@@ -164,7 +168,8 @@ impl Extraction {
 
     /// Whether all members are there, and the paths at which something of another kind is.
     fn survey(&self, host: &Host, members: &[Member]) -> Result<(bool, Vec<PathBuf>), FunctionError> {
-        let (mut is_complete, mut in_the_way) = (true, Vec::new());
+        let mut is_complete = true;
+        let mut in_the_way = Vec::new();
         for member in members {
             let path = self.dir.join(&member.path);
             let fits = host.symlink_metadata(&path)?.map(|found| match member.kind {
@@ -230,8 +235,11 @@ impl Extraction {
     }
 
     fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<StateResult, FunctionError> {
-        let (args, dir, mut changes) = (&self.args, &self.dir, json!({}));
-        let (archive, owner) = (self.archive(host)?, self.owner.permissions(host)?);
+        let args = &self.args;
+        let dir = &self.dir;
+        let mut changes = json!({});
+        let archive = self.archive(host)?;
+        let owner = self.owner.permissions(host)?;
         let names = super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
         self.record.write(host, UNFINISHED, "")?;
         if args.flag("clean_parent", false)? {

@@ -162,7 +162,8 @@ fn unzip() -> Program {
 
 /// The first text of a line that is quoted as in C.
 pub(super) fn unquoted(line: &str) -> PathBuf {
-    let (mut rest, mut name) = (line.split_once('"').unwrap_or_default().1.as_bytes(), Vec::new());
+    let mut rest = line.split_once('"').unwrap_or_default().1.as_bytes();
+    let mut name = Vec::new();
     loop {
         let (byte, len) = match rest {
             [] | [b'"', ..] => return OsString::from_vec(name).into(),

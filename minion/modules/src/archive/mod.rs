@@ -158,7 +158,8 @@ fn zip(host: &HostMut, args: &Args) -> Outcomes {
 
 fn unzip(host: &HostMut, args: &Args) -> Outcomes {
     check_options(&args.words("options")?, "ajnoquDL", &[])?;
-    let (archive, dir) = (host.fetch(&absolute(host, args, "zip_file")?, "")?, absolute(host, args, "dest")?);
+    let archive = host.fetch(&absolute(host, args, "zip_file")?, "")?;
+    let dir = absolute(host, args, "dest")?;
     let members = Format::Zip.members(&Format::Zip.list(host, args, archive.path())?)?;
     let excluded: Vec<Glob> = names(args, "excludes")?.iter().map(|name| Glob::new(name)).collect();
     let names =

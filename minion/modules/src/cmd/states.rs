@@ -87,7 +87,8 @@ fn look(host: &Host, args: &Args, quote: char, execute: Execute) -> Looked {
     let name = without_password(&command_line(args));
     let foretold = StateResult::new(format!("Command {quote}{name}{quote} would have been executed"), json!({"cmd": name}));
     let test_name = args.list("stateful").iter().find_map(|option| option.get("test_name"));
-    let (trial, args) = (test_name.map(|name| args.clone().with("name", name.clone())), args.clone());
+    let trial = test_name.map(|name| args.clone().with("name", name.clone()));
+    let args = args.clone();
     let act = move |host: &HostMut| execute(host, &args);
     match trial {
         None => Found::unknown(foretold, act),
@@ -118,7 +119,8 @@ fn chroot(mut program: Program, root: String) -> Program {
 
     let owner: Vec<String> =
         [program.runas.take().or(Some("0".into())), program.group.take()].into_iter().flatten().collect();
-    let (owner, dir) = (format!("--userspec={}", owner.join(":")), program.cwd.take().unwrap_or_else(|| "/".into()));
+    let owner = format!("--userspec={}", owner.join(":"));
+    let dir = program.cwd.take().unwrap_or_else(|| "/".into());
     let enter = ["unshare", "--mount", "sh", "-c", ENTER, &root, &owner, "--", &root];
     let inside = ["/bin/sh", "-c", r#"cd "$0" && exec "$@""#, &dir];
     program.words.splice(..0, enter.into_iter().chain(inside).map(str::to_owned));

@@ -81,7 +81,8 @@ enum Edited {
 type Edit = fn(&Host, &mut Table, &Args) -> Result<Edited, ArgumentError>;
 
 fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
-    let (user, name) = (user(args)?, args.required_text("name")?.trim().to_owned());
+    let user = user(args)?;
+    let name = args.required_text("name")?.trim().to_owned();
     // An earlier state may still bring cron or the user. Until then the act fails.
     let can_exist = host.has_tool("crontab") && host.uid(&user).is_some();
     let mut table = if can_exist { Table::parse(&read(host, &user)?) } else { Table::default() };
@@ -92,7 +93,8 @@ fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
         Edited::Updated => ("updated", String::new()),
         Edited::Removed => ("removed", format!(" from {user}'s crontab")),
     };
-    let (done, args) = (StateResult::new(format!("{noun} {name} {verb}{place}"), json!({user: name})), args.clone());
+    let done = StateResult::new(format!("{noun} {name} {verb}{place}"), json!({user: name}));
+    let args = args.clone();
     Found::differs(StateResult::new(format!("{noun} {name} is set to be {verb}"), done.changes.clone()), move |host| {
         self::edit(host, &args, edit).map(|_| done)
     })

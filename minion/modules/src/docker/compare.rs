@@ -18,7 +18,8 @@ pub(super) fn expected(body: &Value, image: &Value) -> Value {
         match field.as_str() {
             "Env" => {
                 let name = |variable: &Value| python::text(variable).split('=').next().map(str::to_owned);
-                let (own, mut others) = (items(&body[field]), items(inherited));
+                let own = items(&body[field]);
+                let mut others = items(inherited);
                 others.retain(|other| own.iter().all(|own| name(own) != name(other)));
                 config[field] = [own, others].concat().into();
             }
@@ -53,7 +54,8 @@ pub(super) fn differences(found: &Value, expected: &Value) -> Value {
 
 /// One spelling of a field, whichever client has created the container.
 fn plain(container: &Value, section: &str, field: &str) -> Value {
-    let (value, host_config) = (&container[section][field], &container["HostConfig"]);
+    let value = &container[section][field];
+    let host_config = &container["HostConfig"];
     let texts = || items(value).into_iter().map(|item| python::text(&item));
     let entries = || value.as_object().into_iter().flatten();
     let last = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();

@@ -112,7 +112,8 @@ impl Wanted {
     }
 
     fn replace(&self, host: &HostMut, old: Option<&Value>, mut report: StateResult) -> Result<StateResult, FunctionError> {
-        let (daemon, new) = (&self.daemon, self.create_successor(host)?);
+        let daemon = &self.daemon;
+        let new = self.create_successor(host)?;
         if let Some(old) = old {
             // The daemon drops settings that the kernel lacks. For these a container would be replaced at every run.
             if is_in_vain(&report.changes, old, &new) {
@@ -137,7 +138,8 @@ impl Wanted {
     }
 
     fn create_successor(&self, host: &HostMut) -> Result<Value, FunctionError> {
-        let (daemon, name) = (&self.daemon, format!("{}.saltern-new", self.name));
+        let daemon = &self.daemon;
+        let name = format!("{}.saltern-new", self.name);
         self.check_networks(host)?;
         daemon.delete(host, &format!("/containers/{name}"))?;
         daemon.post(host, &format!("/containers/create?name={name}"), &self.body)?;
@@ -176,9 +178,11 @@ fn is_in_vain(changes: &Value, old: &Value, new: &Value) -> bool {
 }
 
 pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
-    let (daemon, timeout_s) = (Daemon::new(host, args)?, args.integer("shutdown_timeout")?);
+    let daemon = Daemon::new(host, args)?;
+    let timeout_s = args.integer("shutdown_timeout")?;
     let names = args.texts(if args.get("containers").is_some() { "containers" } else { "name" })?;
-    let (mut changes, mut running) = (json!({}), Vec::new());
+    let mut changes = json!({});
+    let mut running = Vec::new();
     for name in &names {
         match daemon.container(host, &daemon::name(name)?)? {
             None if args.flag("error_on_absent", true)? => {

@@ -47,7 +47,8 @@ impl Endpoints {
         let Some(wanted) = &self.0 else { return Map::new() };
         let connected = container["NetworkSettings"]["Networks"].as_object().into_iter().flat_map(Map::keys);
         let change = |network: &String| {
-            let (old, new) = (endpoint(container, network), wanted.get(network));
+            let old = endpoint(container, network);
+            let new = wanted.get(network);
             let plain = |endpoint: &Value| without_own_names(container, endpoint);
             (old.as_ref().map(plain) != new.map(plain)).then(|| (network.clone(), json!({"old": old, "new": new})))
         };

@@ -6,7 +6,8 @@ use serde_json::json;
 use std::path::Path;
 
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let (daemon, name) = (Daemon::new(host, args)?, args.required_text("name")?);
+    let daemon = Daemon::new(host, args)?;
+    let name = args.required_text("name")?;
     let reference = daemon::reference(&args.filled_text("tag")?.map_or(name.clone(), |tag| format!("{name}:{tag}")))?;
     let (verb, program) = match args.at_most_one(&["build", "load"])? {
         Some("build") => ("built", Some(build(daemon.client(host), args, &reference)?)),
@@ -18,7 +19,8 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("Image {reference} already present"));
     }
     let foretold = StateResult::new(format!("Image {reference} is set to be {verb}"), json!({&reference: verb}));
-    let (is_new, args) = (old.is_none(), args.clone());
+    let is_new = old.is_none();
+    let args = args.clone();
     let act = move |host: &HostMut| {
         program.map_or_else(|| load(host, &daemon, &args, &reference), |program| host.execute(&program))?;
         let new = daemon.image(host, &reference)?.map(|image| id(&image).to_owned());
@@ -59,8 +61,10 @@ fn load(host: &HostMut, daemon: &Daemon, args: &Args, reference: &str) -> Result
 }
 
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let (daemon, force) = (Daemon::new(host, args)?, args.flag("force", false)?);
-    let (names, mut there) = (args.texts(if args.get("images").is_some() { "images" } else { "name" })?, Vec::new());
+    let daemon = Daemon::new(host, args)?;
+    let force = args.flag("force", false)?;
+    let names = args.texts(if args.get("images").is_some() { "images" } else { "name" })?;
+    let mut there = Vec::new();
     for name in &names {
         let reference = daemon::reference(name)?;
         there.extend(daemon.image(host, &reference)?.map(|_| reference));

@@ -46,7 +46,8 @@ struct Network {
 }
 
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let (network, body) = (Network::read(host, args)?, settings(args)?);
+    let network = Network::read(host, args)?;
+    let body = settings(args)?;
     let old = network.daemon.network(host, &network.name)?;
     let mut changes = old.as_ref().map_or(json!({"created": true}), |old| differences(old, &body));
     let creates = changes != json!({});

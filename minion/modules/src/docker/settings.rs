@@ -127,8 +127,11 @@ const COUNT: usize = OWN.len() + CONFIG.len() + HOST_CONFIG.len() + ALIASES.len(
 
 /// Every setting by name in the place of Salt's `**kwargs`, so that an unknown one is refused before the run.
 pub(super) const PARAMETERS: [Parameter; COUNT] = {
-    let (mut all, mut at) = ([catalog::value("").or("None"); COUNT], 0);
-    let (config, host_config, aliases) = (OWN.len(), OWN.len() + CONFIG.len(), COUNT - ALIASES.len());
+    let mut all = [catalog::value("").or("None"); COUNT];
+    let mut at = 0;
+    let config = OWN.len();
+    let host_config = OWN.len() + CONFIG.len();
+    let aliases = COUNT - ALIASES.len();
     while at < COUNT {
         match at {
             _ if at < config => all[at] = OWN[at],
@@ -143,7 +146,8 @@ pub(super) const PARAMETERS: [Parameter; COUNT] = {
 
 pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
     let args = &without_aliases(args, ALIASES)?;
-    let (mut body, mut host_config) = (fields(args, CONFIG)?, fields(args, HOST_CONFIG)?);
+    let mut body = fields(args, CONFIG)?;
+    let mut host_config = fields(args, HOST_CONFIG)?;
     let log = fields(args, &[("log_driver", "Type", TEXT), ("log_opt", "Config", PAIRS)])?;
     if log != json!({}) && args.get("log_config").is_none() {
         host_config["LogConfig"] = log;

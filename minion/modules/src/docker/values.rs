@@ -186,7 +186,8 @@ fn ulimit(item: &str) -> Option<Value> {
 fn device(item: &str) -> Option<Value> {
     let mut parts = item.split(':');
     let outer = parts.next()?;
-    let (inner, permissions) = (parts.next().unwrap_or(outer), parts.next().unwrap_or("rwm"));
+    let inner = parts.next().unwrap_or(outer);
+    let permissions = parts.next().unwrap_or("rwm");
     Some(json!({"PathOnHost": outer, "PathInContainer": inner, "CgroupPermissions": permissions}))
 }
 

@@ -17,7 +17,8 @@ struct Accumulator {
 }
 
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let (name, file) = (args.required_text("name")?, args.required_text("filename")?);
+    let name = args.required_text("name")?;
+    let file = args.required_text("filename")?;
     let Some(dependents) = args.plumbing("__dependents__").and_then(Value::as_array).filter(|ids| !ids.is_empty())
     else {
         return Err(FunctionError::Failed(format!(

@@ -16,7 +16,8 @@ struct Block {
 }
 
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let (name, place) = (absolute(host, args, "name")?, args.at_most_one(&PLACES)?);
+    let name = absolute(host, args, "name")?;
+    let place = args.at_most_one(&PLACES)?;
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
     let mut lines = Vec::from_iter(args.filled_text("content")?);
     lines.extend(accumulated::lines(host, &name, args.plumbing("__id__")));
@@ -42,7 +43,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 
 impl Block {
     fn replace(&self, old: &str) -> Result<String, FunctionError> {
-        let (mut new, mut is_inside) = (String::new(), false);
+        let mut new = String::new();
+        let mut is_inside = false;
         for line in old.split_inclusive('\n') {
             if !is_inside {
                 new += line;

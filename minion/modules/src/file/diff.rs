@@ -41,7 +41,8 @@ fn unified(old: &str, new: &str) -> String {
 
 /// Whether the contents differ only in what `ignore_ordering`, `ignore_whitespace` and `ignore_comment_characters` name.
 pub(super) fn is_ignored(args: &Args, old: &[u8], new: &[u8]) -> Result<bool, ArgumentError> {
-    let (ordering, whitespace) = (args.flag("ignore_ordering", false)?, args.flag("ignore_whitespace", false)?);
+    let ordering = args.flag("ignore_ordering", false)?;
+    let whitespace = args.flag("ignore_whitespace", false)?;
     let signs = args.texts("ignore_comment_characters")?;
     let essence = |content| {
         let lines = str::from_utf8(content).ok().filter(|_| !is_large(content))?.lines();

@@ -56,7 +56,8 @@ impl Wanted {
         if !args.flag("children_only", false)? {
             all.extend(host.symlink_metadata(dir)?.map(|found| (dir.to_owned(), found)));
         }
-        let (follows, mut mends) = (args.flag("follow_symlinks", false)?, Vec::new());
+        let follows = args.flag("follow_symlinks", false)?;
+        let mut mends = Vec::new();
         for (path, found) in all {
             let is_dir = found.is_dir() || found.is_symlink() && host.is_dir(&path);
             let ownership = match is_dir {
@@ -84,7 +85,8 @@ impl Wanted {
 
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["max_depth", "clean"])?;
-    let (name, wanted) = (absolute(host, args, "name")?, Wanted::read(args)?);
+    let name = absolute(host, args, "name")?;
+    let wanted = Wanted::read(args)?;
     let link_will_do = args.flag("allow_symlink", true)? && !args.flag("force", false)?;
     if !host.is_dir(&name) || !link_will_do && host.link(&name).is_some() {
         return create(host, args.clone(), name, wanted.own);
@@ -140,7 +142,8 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
         }
     }
     Found::differs(foretold(changes.clone()), move |host| {
-        let (path, permissions) = (Path::new(&name), own.permissions(host)?);
+        let path = Path::new(&name);
+        let permissions = own.permissions(host)?;
         match backup {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
             None if in_the_way.is_some() => host.remove(path)?,

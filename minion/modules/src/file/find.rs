@@ -19,8 +19,8 @@ pub(super) fn find(host: &Host, args: &Args) -> Outcomes {
     for key in ["name", "iname", "regex", "iregex", "type", "owner", "group", "size", "mtime", "grep"] {
         tests.extend(args.text(key)?.map(|given| test(host, key, given)).transpose()?);
     }
-    let (depth_min, depth_max) =
-        (args.integer("mindepth")?.unwrap_or(0), args.integer("maxdepth")?.unwrap_or(usize::MAX));
+    let depth_min = args.integer("mindepth")?.unwrap_or(0);
+    let depth_max = args.integer("maxdepth")?.unwrap_or(usize::MAX);
     let columns = args.text("print")?.unwrap_or_else(|| "path".into());
     let mut rows = Vec::new();
     for top in host.glob(&queries::path(host, args)?)? {

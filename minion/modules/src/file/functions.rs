@@ -41,7 +41,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::writes("file.move", move_path),
     Function::writes("file.prepend", |host, args| {
-        let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
+        let path = absolute(host, args, "path")?;
+        let (text, count) = given_lines(args)?;
         let file = TextFile::read_or_empty(host, args, &path)?;
         file.write(host, &(text + &file.text))?;
         answer(format!("Prepended {count} lines to \"{path}\""))
@@ -77,14 +78,16 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         paths::touch(host, args)?.act(host).and(answer(true))
     }),
     Function::writes("file.truncate", |host, args| {
-        let (path, length) = (host.follow(absolute(host, args, "path")?)?, args.integer("length")?.unwrap_or(0));
+        let path = host.follow(absolute(host, args, "path")?)?;
+        let length = args.integer("length")?.unwrap_or(0);
         host.at("truncate", &path, |place| place.open(OFlags::WRONLY)?.set_len(length)).and(answer(Value::Null))
     }),
     Function::writes("file.uncomment", |host, args| {
         edit(host, args, lines::uncomment)
     }),
     Function::writes("file.write", |host, args| {
-        let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
+        let path = absolute(host, args, "path")?;
+        let (text, count) = given_lines(args)?;
         host.replace(&host.follow(&path)?, &mut text.as_bytes(), Permissions::default())?;
         answer(format!("Wrote {count} lines to \"{path}\""))
     }),
@@ -101,9 +104,11 @@ fn given_lines(args: &Args) -> Result<(String, usize), FunctionError> {
 
 /// In place, so that a program that has the file open goes on writing to it.
 fn append(host: &HostMut, args: &Args) -> Outcomes {
-    let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
+    let path = absolute(host, args, "path")?;
+    let (text, count) = given_lines(args)?;
     host.at("append to", &host.follow(&path)?, |place| {
-        let (mut file, mut last) = (place.open(OFlags::RDWR | OFlags::APPEND)?, *b"\n");
+        let mut file = place.open(OFlags::RDWR | OFlags::APPEND)?;
+        let mut last = *b"\n";
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
         file.write_all(if last == *b"\n" { text } else { format!("\n{text}") }.as_bytes())
     })?;
@@ -133,7 +138,8 @@ fn mkdir(host: &HostMut, args: &Args, path: &Path) -> Outcomes {
 }
 
 fn link(host: &HostMut, args: &Args) -> Outcomes {
-    let (path, target) = (absolute(host, args, "path")?, args.required_text("src")?);
+    let path = absolute(host, args, "path")?;
+    let target = args.required_text("src")?;
     let may_replace = args.flag("force", false)? || args.flag("atomic", false)?;
     if !may_replace && host.link(&path).is_some_and(|has| has != Path::new(&target)) {
         return Err(cannot("make the link", path)("another link is there; set force"));
@@ -144,7 +150,8 @@ fn link(host: &HostMut, args: &Args) -> Outcomes {
 
 fn copy(host: &HostMut, args: &Args) -> Outcomes {
     let source = absolute(host, args, "src")?;
-    let (from, to) = (host.follow(&source)?, host.follow(absolute(host, args, "dst")?)?);
+    let from = host.follow(&source)?;
+    let to = host.follow(absolute(host, args, "dst")?)?;
     paths::check_apart(host, &from, &to)?;
     if host.metadata(&from)?.ok_or_else(|| not_found(&source))?.is_dir() {
         if !args.flag("recurse", false)? {
@@ -159,7 +166,8 @@ fn copy(host: &HostMut, args: &Args) -> Outcomes {
 }
 
 fn move_path(host: &HostMut, args: &Args) -> Outcomes {
-    let (source, target) = (absolute(host, args, "src")?, absolute(host, args, "dst")?);
+    let source = absolute(host, args, "src")?;
+    let target = absolute(host, args, "dst")?;
     let (from, mut to) = (Path::new(&source), PathBuf::from(&target));
     let is_into = host.is_dir(&to);
     to.extend(from.file_name().filter(|_| is_into));

@@ -21,13 +21,16 @@ struct Syntax {
 }
 
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let (name, mut settings, syntax) = (absolute(host, args, "name")?, settings(args)?, Syntax::read(args)?);
+    let name = absolute(host, args, "name")?;
+    let mut settings = settings(args)?;
+    let syntax = Syntax::read(args)?;
     let is_new = host.metadata(&name)?.is_none();
     if is_new && !args.flag("create_if_missing", false)? {
         let is_ignored = args.flag("ignore_if_missing", false)?;
         return if is_ignored { Found::as_wanted(format!("unable to open {name}")) } else { text::not_found(&name) };
     }
-    let (file, prunes) = (TextFile::read_or_empty(host, args, &name)?, args.flag("prune", false)?);
+    let file = TextFile::read_or_empty(host, args, &name)?;
+    let prunes = args.flag("prune", false)?;
     let mut new = String::new();
     for line in file.text.split_inclusive('\n') {
         if !prunes || settings.iter().any(|setting| syntax.begins_with(line, &setting.key)) {

@@ -128,7 +128,8 @@ impl Edit {
     /// The lines that hold `pattern`, as a regular expression or as it is.
     fn find(&self, pattern: Option<String>) -> Result<Vec<usize>, FunctionError> {
         let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else { return Ok(Vec::new()) };
-        let (regex, mut found) = (Regex::with_flags(&pattern, &["S".into()])?, Vec::new());
+        let regex = Regex::with_flags(&pattern, &["S".into()])?;
+        let mut found = Vec::new();
         for (at, line) in self.lines.iter().enumerate() {
             if line.contains(&pattern) || regex.is_in(line)? {
                 found.push(at);

@@ -45,7 +45,8 @@ fn chunks(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
 
 /// The lines of those chunks that `text` lacks.
 fn lacking(args: &Args, text: &str, chunks: Vec<String>) -> Result<String, FunctionError> {
-    let (is_loose, mut lines) = (args.flag("ignore_whitespace", true)?, String::new());
+    let is_loose = args.flag("ignore_whitespace", true)?;
+    let mut lines = String::new();
     for chunk in chunks {
         // Salt reads an exact chunk as a regular expression, and so adds `a (b)` in every run.
         let is_there = if is_loose {
@@ -72,10 +73,12 @@ fn has_words(text: &str, chunk: &str) -> bool {
 }
 
 pub(super) fn comment(host: &Host, args: &Args) -> Looked {
-    let (name, pattern) = (absolute(host, args, "name")?, CommentPattern::read(args)?);
+    let name = absolute(host, args, "name")?;
+    let pattern = CommentPattern::read(args)?;
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
     let indent = if pattern.regex.trim_start_matches("(?i)").starts_with('^') { "" } else { r"\s*" };
-    let (sign, active) = (&pattern.sign, pattern.behind(indent)?);
+    let sign = &pattern.sign;
+    let active = pattern.behind(indent)?;
     let mut new = String::new();
     for line in file.text.split_inclusive('\n') {
         let is_active = !line.trim_start().starts_with(sign) && active.begins(line)?;
@@ -91,7 +94,8 @@ pub(super) fn comment(host: &Host, args: &Args) -> Looked {
 }
 
 pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
-    let (name, pattern) = (absolute(host, args, "name")?, CommentPattern::read(args)?);
+    let name = absolute(host, args, "name")?;
+    let pattern = CommentPattern::read(args)?;
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
     let commented = pattern.behind(&format!("{}\\s*", Regex::escape(&pattern.sign)))?;
     let mut new = String::new();

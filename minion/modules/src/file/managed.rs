@@ -104,9 +104,11 @@ impl Managed {
 
     /// Without `content`, any content will do.
     fn compare(self, host: &Host, content: Option<Content>) -> Looked {
-        let (name, args) = (&self.name, &self.args);
+        let name = &self.name;
+        let args = &self.args;
         let Some(found) = &self.found else { return self.create(host, content) };
-        let (mut changes, mut is_ignored) = (Map::new(), false);
+        let mut changes = Map::new();
+        let mut is_ignored = false;
         if content.is_some() && found.is_symlink() {
             changes.insert("diff".into(), "Replace symbolic link with regular file".into());
         } else if let Some(content) = &content
@@ -134,8 +136,10 @@ impl Managed {
     }
 
     fn create(self, host: &Host, content: Option<Content>) -> Looked {
-        let (name, args) = (&self.name, &self.args);
-        let (mut foretold, mut comment) = (json!({"newfile": name}), format!("File {name} updated"));
+        let name = &self.name;
+        let args = &self.args;
+        let mut foretold = json!({"newfile": name});
+        let mut comment = format!("File {name} updated");
         let mut changes = json!({"diff": "New file"});
         match &content {
             None => (changes, comment) = (json!({"new": format!("file {name} created")}), "Empty file".into()),
@@ -159,7 +163,8 @@ impl Managed {
     }
 
     fn act(&self, host: &HostMut, content: Option<Content>) -> Result<(), FunctionError> {
-        let (args, path) = (&self.args, &self.path);
+        let args = &self.args;
+        let path = &self.path;
         let mut permissions = self.ownership.permissions(host)?;
         let Some(content) = content else {
             return attributes::around(host, args, path, || host.set_permissions(path, permissions));
@@ -182,7 +187,8 @@ impl Managed {
     fn check(&self, host: &HostMut, content: &Content, permissions: Permissions) -> Result<(), FunctionError> {
         for command in self.args.filled("check_cmd").map_or(Ok(Vec::new()), |_| self.args.texts("check_cmd"))? {
             let dir = self.args.filled_text("tmp_dir")?.map_or_else(std::env::temp_dir, |dir| host.path(dir));
-            let (suffix, mut content) = (self.args.text("tmp_ext")?.unwrap_or_default(), content.open()?);
+            let suffix = self.args.text("tmp_ext")?.unwrap_or_default();
+            let mut content = content.open()?;
             let reader = host.with_login(Program::default()).runas.and_then(|user| host.uid(&user));
             let copy = TemporaryFile::create(&dir, &suffix, reader, permissions.uid).and_then(|(copy, mut file)| {
                 io::copy(&mut content, &mut file)?;

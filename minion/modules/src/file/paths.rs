@@ -18,7 +18,8 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     if found.is_dir() && host.resolve(&name) == Path::new("/") {
         return Err(FunctionError::Failed("Refusing to make \"/\" absent".into()));
     }
-    let (kind, changes) = (if found.is_dir() { "Directory" } else { "File" }, json!({"removed": name}));
+    let kind = if found.is_dir() { "Directory" } else { "File" };
+    let changes = json!({"removed": name});
     Found::differs(StateResult::new(format!("{kind} {name} is set for removal"), changes.clone()), move |host| {
         host.remove(&name)?;
         Ok(StateResult::new(format!("Removed {} {name}", kind.to_lowercase()), changes))
@@ -42,8 +43,10 @@ pub(super) fn missing(host: &Host, args: &Args) -> Looked {
 }
 
 pub(super) fn touch(host: &Host, args: &Args) -> Looked {
-    let (name, args) = (absolute(host, args, "name")?, args.clone());
-    let (found, times) = (host.metadata(&name)?, [args.integer("atime")?, args.integer("mtime")?]);
+    let name = absolute(host, args, "name")?;
+    let args = args.clone();
+    let found = host.metadata(&name)?;
+    let times = [args.integer("atime")?, args.integer("mtime")?];
     let report = match &found {
         None => StateResult::new(format!("Created empty file {name}"), json!({"new": name})),
         Some(found) if times == [Some(found.atime()), Some(found.mtime())] => {
@@ -66,7 +69,9 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
 }
 
 pub(super) fn copy(host: &Host, args: &Args) -> Looked {
-    let (mut name, source, args) = (absolute(host, args, "name")?, absolute(host, args, "source")?, args.clone());
+    let mut name = absolute(host, args, "name")?;
+    let source = absolute(host, args, "source")?;
+    let args = args.clone();
     let Some(found) = host.metadata(&source)? else {
         return Found::lacking(format!("Source file \"{source}\" is not present"));
     };
@@ -88,7 +93,8 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     Found::differs(
         StateResult::new(format!("File \"{source}\" is set to be copied to \"{name}\""), changes.clone()),
         move |host| {
-            let (to, permissions) = (Path::new(&name), owner.permissions(host)?);
+            let to = Path::new(&name);
+            let permissions = owner.permissions(host)?;
             ensure_parent(host, &args, to, &owner.with_mode(owner.mode.or(mode)).of_parents(&args)?, &no_parent(to))?;
             build_beside(host, to, |unfinished| copy_tree(host, &from, unfinished, permissions))?;
             Ok(StateResult::new(format!("Copied \"{source}\" to \"{name}\""), changes))
@@ -97,7 +103,9 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
 }
 
 pub(super) fn rename(host: &Host, args: &Args) -> Looked {
-    let (name, source, args) = (absolute(host, args, "name")?, absolute(host, args, "source")?, args.clone());
+    let name = absolute(host, args, "name")?;
+    let source = absolute(host, args, "source")?;
+    let args = args.clone();
     if host.symlink_metadata(&source)?.is_none() {
         return Found::as_wanted(format!("Source file \"{source}\" has already been moved out of place"));
     }

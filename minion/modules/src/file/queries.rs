@@ -108,7 +108,8 @@ pub(super) fn kind(found: &Metadata) -> (char, &'static str) {
 }
 
 fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
-    let (path, follows) = (path(host, args)?, args.flag("follow_symlinks", true)?);
+    let path = path(host, args)?;
+    let follows = args.flag("follow_symlinks", true)?;
     let target = if follows { host.follow(&path)? } else { paths::normalized(path.as_ref()) };
     let found = host.symlink_metadata(&target)?.or(host.symlink_metadata(&path)?).ok_or_else(|| not_found(&path))?;
     let time = |seconds: i64, nanos: i64| seconds as f64 + nanos as f64 / 1e9;
@@ -137,7 +138,8 @@ fn stat(host: &Host, args: &Args, key: &str) -> Outcomes {
 }
 
 pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, FunctionError> {
-    let (path, name) = (path(host, args)?, args.text(argument)?.unwrap_or_else(|| "sha256".into()));
+    let path = path(host, args)?;
+    let name = args.text(argument)?.unwrap_or_else(|| "sha256".into());
     let algorithm = Algorithm::named(&name).ok_or_else(|| {
         ArgumentError(format!("{name:?} is no hash function: use md5, sha1, sha224, sha256, sha384 or sha512"))
     })?;
@@ -145,14 +147,16 @@ pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, F
 }
 
 fn check_hash(host: &Host, args: &Args) -> Outcomes {
-    let (path, given) = (path(host, args)?, args.required_text("file_hash")?);
+    let path = path(host, args)?;
+    let given = args.required_text("file_hash")?;
     let checksum = Checksum::parse(&given)
         .ok_or_else(|| ArgumentError(format!("file_hash has to be like sha256=DIGITS, not {given:?}")))?;
     answer(checksum.matches(host.open_existing(&path)?).map_err(cannot("read", path))?)
 }
 
 fn contains_regex(host: &Host, args: &Args) -> Outcomes {
-    let (regex, skipped) = (Regex::new(&args.required_text("regex")?)?, args.text("lchar")?.unwrap_or_default());
+    let regex = Regex::new(&args.required_text("regex")?)?;
+    let skipped = args.text("lchar")?.unwrap_or_default();
     for line in host.read_text(path(host, args)?)?.unwrap_or_default().split_inclusive('\n') {
         if regex.is_in(line.trim_start_matches(|letter| skipped.contains(letter)))? {
             return answer(true);
@@ -163,8 +167,8 @@ fn contains_regex(host: &Host, args: &Args) -> Outcomes {
 
 pub(super) fn search(host: &Host, args: &Args) -> Outcomes {
     let flag = if args.flag("multiline", false)? { "(?m)" } else { "" };
-    let (path, regex) =
-        (path(host, args)?, replace::regex(args, &format!("{flag}{}", args.required_text("pattern")?))?);
+    let path = path(host, args)?;
+    let regex = replace::regex(args, &format!("{flag}{}", args.required_text("pattern")?))?;
     match TextFile::read(host, args, &path)? {
         Some(file) => answer(regex.is_in(&file.text)?),
         None if args.flag("ignore_if_missing", false)? => answer(false),

@@ -69,7 +69,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         let kept = items.keys().cloned().chain(required(host, args, &dir)?).collect();
         strays = clean::strays(host, args, &dir, kept)?;
     }
-    let (mut changes, mut differing) = (Map::new(), Items::new());
+    let mut changes = Map::new();
+    let mut differing = Items::new();
     for (path, item) in items {
         let foretold = if item.displaces(host, args, &path)? {
             json!({"diff": "Replaced by what the source has"})
@@ -122,7 +123,8 @@ fn act(
 
 /// The arguments of `file.managed` for each file that `file.recurse` keeps.
 pub fn managed_files(host: &Host, args: &Args) -> Result<impl Iterator<Item = Args> + use<>, FunctionError> {
-    let (items, args) = (items(host, args, Path::new(&args.required_text("name")?))?, args.clone());
+    let items = items(host, args, Path::new(&args.required_text("name")?))?;
+    let args = args.clone();
     Ok(items.into_iter().filter_map(move |(path, item)| match item {
         Item::File { source } => Some(of_file(args.clone().with("name", path.to_string_lossy()), &source)),
         Item::Directory | Item::Link { .. } => None,
@@ -136,7 +138,8 @@ fn of_file(args: Args, source: &str) -> Args {
 
 /// What the first source that exists has for `dir`; with `merge`, what all have, and the earlier one wins.
 fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
-    let (sources, mut items) = (args.texts("source")?, None);
+    let sources = args.texts("source")?;
+    let mut items = None;
     for url in &sources {
         let Source::Tree { saltenv, path: root } = Source::parse(url, args.saltenv())? else {
             return Err(ArgumentError("a directory can only come from salt://".into()).into());
@@ -158,9 +161,11 @@ fn add(
     mut entries: Vec<TreeEntry>,
     source: impl Fn(&str) -> String,
 ) -> Result<(), FunctionError> {
-    let (included, excluded) = (Patterns::read(args, "include_pat")?, Patterns::read(args, "exclude_pat")?);
+    let included = Patterns::read(args, "include_pat")?;
+    let excluded = Patterns::read(args, "exclude_pat")?;
     let depth_max = args.integer("maxdepth")?.unwrap_or(usize::MAX);
-    let (keeps_links, keeps_empty) = (args.flag("keep_symlinks", false)?, args.flag("include_empty", false)?);
+    let keeps_links = args.flag("keep_symlinks", false)?;
+    let keeps_empty = args.flag("include_empty", false)?;
     entries.sort();
     for entry in entries {
         let path = dir.join(&entry.path);

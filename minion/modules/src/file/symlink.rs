@@ -7,7 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let (name, target) = (absolute(host, args, "name")?, args.required_text("target")?);
+    let name = absolute(host, args, "name")?;
+    let target = args.required_text("target")?;
     let found = host.symlink_metadata(&name)?;
     let link = found.as_ref().filter(|found| found.is_symlink());
     let mut owner = Ownership::read(args)?.with_mode(ownership::mode(args, "mode")?);
@@ -47,7 +48,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     };
     let args = args.clone();
     Found::differs(foretold, move |host| {
-        let (path, permissions) = (Path::new(&name), owner.permissions(host)?);
+        let path = Path::new(&name);
+        let permissions = owner.permissions(host)?;
         match backup {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
             None => ensure_parent(host, &args, path, &owner, &paths::no_parent(path))?,

@@ -87,7 +87,8 @@ impl TextFile {
     }
 
     pub(super) fn write_with(&self, host: &HostMut, new: &str, permissions: Permissions) -> Result<(), FunctionError> {
-        let (path, new) = (host.follow(&self.name)?, encode(&self.args, new)?);
+        let path = host.follow(&self.name)?;
+        let new = encode(&self.args, new)?;
         ensure_parent(host, &self.args, &path, &Ownership::default(), &paths::no_parent(&path))?;
         self.back_up(host, &path)?;
         host.replace(&path, &mut new.as_slice(), permissions)
@@ -98,7 +99,8 @@ impl TextFile {
             return Ok(());
         };
         let ended = |path: &Path| PathBuf::from(OsString::from_iter([path.as_os_str(), ending.as_ref()]));
-        let (name, kept) = (Path::new(&self.name), Permissions::of(&found));
+        let name = Path::new(&self.name);
+        let kept = Permissions::of(&found);
         let (beside, permissions, link) = match backup {
             Backup::BesideFile if is_on_temporary_file_system(host, path) => (path, kept, None),
             Backup::BesideFile => (path, Permissions::own().over(kept), None),

@@ -28,7 +28,8 @@ fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
 }
 
 pub(super) fn set(host: &Host, args: &Args) -> Looked {
-    let (key, (git, file)) = (word(args, "name")?.unwrap_or_default(), scope(host, args, "repo")?);
+    let key = word(args, "name")?.unwrap_or_default();
+    let (git, file) = scope(host, args, "repo")?;
     let new: Vec<String> = match (args.get("value"), args.filled("multivar")) {
         (Some(value), None) => vec![python::text(value)],
         (None, Some(list)) if list.is_array() => args.list("multivar").iter().map(python::text).collect(),
@@ -38,7 +39,8 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
     if let Some(complaint) = lacking(host, args)? {
         return Found::lacking(complaint);
     }
-    let (old, shown) = (items(host, &git, &[file, "--get-all", &key])?, new.join("', '"));
+    let old = items(host, &git, &[file, "--get-all", &key])?;
+    let shown = new.join("', '");
     if old == new {
         return Found::as_wanted(format!("'{key}' is already set to '{shown}'"));
     }
@@ -52,7 +54,8 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
 }
 
 pub(super) fn unset(host: &Host, args: &Args) -> Looked {
-    let (name, (git, file)) = (args.required_text("name")?, scope(host, args, "repo")?);
+    let name = args.required_text("name")?;
+    let (git, file) = scope(host, args, "repo")?;
     let keys = format!("^{}$", name.trim_start_matches('^').trim_end_matches('$'));
     let values = args.filled_text("value_regex")?.unwrap_or_else(|| ".*".into());
     if let Some(complaint) = lacking(host, args)? {

@@ -105,7 +105,8 @@ fn open(host: &Host, args: &Args) -> Result<Git, FunctionError> {
 
 /// The words of `opts`. `allowed` has the letters of short options as its first word, and then the names of long ones.
 fn options(args: &Args, allowed: &str) -> Result<Vec<String>, FunctionError> {
-    let (words, allowed) = (args.words("opts")?, Vec::from_iter(allowed.split(' ')));
+    let words = args.words("opts")?;
+    let allowed = Vec::from_iter(allowed.split(' '));
     let options: Vec<String> = words.iter().filter(|word| word.starts_with('-')).cloned().collect();
     check_options(&options, allowed[0], &allowed[1..])?;
     Ok(words)

@@ -60,7 +60,8 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
     repository.ask_remote(host)?;
     let old = repository.snapshot(host)?;
     let wanted = repository.wanted(&old)?;
-    let (changes, target) = (old.changes(&wanted), repository.target.clone());
+    let changes = old.changes(&wanted);
+    let target = repository.target.clone();
     if changes.is_empty() {
         let note =
             if old.is_dirty { ", but with uncommitted changes. Set 'force_reset' to True to purge them" } else { "" };
@@ -134,14 +135,16 @@ impl Snapshot {
 
 impl Repository {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let (url, target) = (word(args, "name")?.unwrap_or_default(), absolute(host, args, "target")?);
+        let url = word(args, "name")?.unwrap_or_default();
+        let target = absolute(host, args, "target")?;
         let rev = word(args, "rev")?.unwrap_or_else(|| "HEAD".into());
         let is_bare = args.flag("bare", false)? || args.flag("mirror", false)?;
         if is_bare && rev != "HEAD" {
             return Err(ArgumentError("rev is not compatible with mirror and bare".into()).into());
         }
         args.choice("force_reset", &["true", "false", "remote-changes"])?;
-        let (remote, branch) = (word(args, "remote")?.unwrap_or_else(|| "origin".into()), word(args, "branch")?);
+        let remote = word(args, "remote")?.unwrap_or_else(|| "origin".into());
+        let branch = word(args, "branch")?;
         let git = Git::new(host, args, &target, &url)?.confined();
         Ok(Self { args: args.clone(), git, url, target, remote, rev, branch, is_bare, refs: Refs::new() })
     }
@@ -270,7 +273,8 @@ impl Repository {
     }
 
     fn clone_it(mut self, host: &Host) -> Looked {
-        let (url, target) = (without_password(&self.url), self.target.clone());
+        let url = without_password(&self.url);
+        let target = self.target.clone();
         let mut changes = json!({"new": format!("{url} => {target}")});
         let contents = host.children(&target)?;
         if !contents.is_empty() && !self.is_barely_begun(host)? {
@@ -306,11 +310,13 @@ impl Repository {
     }
 
     fn fetch(&self, host: &HostMut, old: &Snapshot, new: &Snapshot) -> Result<(), FunctionError> {
-        let (git, remote) = (&self.git, &self.remote);
+        let git = &self.git;
+        let remote = &self.remote;
         if old.url != new.url {
             git.run(host, &["remote", if old.url.is_some() { "set-url" } else { "add" }, remote, &self.url])?;
         }
-        let (branches, tags) = (self.pattern("refspec_branch"), self.pattern("refspec_tag"));
+        let branches = self.pattern("refspec_branch");
+        let tags = self.pattern("refspec_tag");
         let place = if self.is_bare { "refs/heads".into() } else { format!("refs/remotes/{remote}") };
         let is_forced = self.args.flag("force_fetch", false)? || self.args.flag("mirror", false)?;
         let fetch = git.command(&["fetch", "--no-tags"]).args(is_forced.then_some("--force")).arg(remote);

@@ -37,7 +37,8 @@ impl Git {
             program = program.args(["-c", "credential.helper=", "-c", &helper]).env("HTTPS_USER", user);
             program = program.env("HTTPS_PASS", args.text("https_pass")?.unwrap_or_default());
         }
-        let (mut keys, mut ssh) = (Vec::new(), String::from("ssh -o BatchMode=yes -o IdentitiesOnly=yes"));
+        let mut keys = Vec::new();
+        let mut ssh = String::from("ssh -o BatchMode=yes -o IdentitiesOnly=yes");
         for (number, identity) in args.texts("identity")?.into_iter().enumerate() {
             let path = if identity.starts_with("salt://") {
                 keys.push(private_copy(host, args, &identity)?);
@@ -114,8 +115,8 @@ pub(super) fn word(args: &Args, argument: &str) -> Result<Option<String>, Argume
 }
 
 fn private_copy(host: &Host, args: &Args, url: &str) -> Result<TempPath, FunctionError> {
-    let (mut key, uid) =
-        (host.fetch(url, args.saltenv())?.open()?, args.filled_text("user")?.and_then(|user| host.uid(&user)));
+    let mut key = host.fetch(url, args.saltenv())?.open()?;
+    let uid = args.filled_text("user")?.and_then(|user| host.uid(&user));
     let copy = NamedTempFile::with_prefix("saltern-").and_then(|mut copy| {
         std::io::copy(&mut key, &mut copy)?;
         Permissions { uid, ..Permissions::mode(0o400) }.apply(copy.as_file())?;

@@ -124,7 +124,8 @@ fn operating_system(facts: &mut Map) {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
         line.unwrap_or_default().trim_matches(['"', '\'']).to_owned()
     };
-    let (id, name) = (field("ID"), field("NAME"));
+    let id = field("ID");
+    let name = field("NAME");
     let os = os_name(&id, &name);
     let release = field("VERSION_ID");
     facts.insert("os_family".into(), json!(os_family(&id, &field("ID_LIKE"), &os)));
@@ -170,14 +171,19 @@ fn network(facts: &mut Map) {
     facts.insert("host".into(), json!(short));
     facts.insert("localhost".into(), json!(host));
     facts.insert("nodename".into(), json!(host));
-    let (mut v4, mut v6) = (Vec::new(), Vec::new());
-    let (mut by_name, mut v4_by_name, mut v6_by_name, mut hardware) = (Map::new(), Map::new(), Map::new(), Map::new());
+    let mut v4 = Vec::new();
+    let mut v6 = Vec::new();
+    let mut by_name = Map::new();
+    let mut v4_by_name = Map::new();
+    let mut v6_by_name = Map::new();
+    let mut hardware = Map::new();
     for interface in interfaces() {
         let of = |wanted: fn(&IpAddr) -> bool| -> Vec<String> {
             let addresses = interface.addresses.iter().map(|(address, _)| address);
             addresses.filter(|address| wanted(address)).map(ToString::to_string).collect()
         };
-        let (own_v4, own_v6) = (of(IpAddr::is_ipv4), of(IpAddr::is_ipv6));
+        let own_v4 = of(IpAddr::is_ipv4);
+        let own_v6 = of(IpAddr::is_ipv6);
         by_name.insert(interface.name.clone(), json!(of(|_| true)));
         v4_by_name.insert(interface.name.clone(), json!(own_v4));
         v6_by_name.insert(interface.name.clone(), json!(own_v6));
@@ -209,7 +215,8 @@ fn fqdn(host: &str) -> String {
 }
 
 fn user(facts: &mut Map) {
-    let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let uid = rustix::process::geteuid().as_raw();
+    let gid = rustix::process::getegid().as_raw();
     let passwd = text_of("/etc/passwd");
     let name = passwd.lines().find_map(|line| {
         let fields: Vec<&str> = line.split(':').collect();

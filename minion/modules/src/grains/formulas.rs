@@ -30,7 +30,8 @@ pub(super) fn add(facts: &mut Map) {
     let own = hosts.lines().filter(|line| line.split_whitespace().any(|name| fqdn == name));
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
         own.filter_map(|line| line.split_whitespace().next()?.parse().ok()).partition(IpAddr::is_ipv4);
-    let (groups, gid) = (text_of("/etc/group"), facts["gid"].to_string());
+    let groups = text_of("/etc/group");
+    let gid = facts["gid"].to_string();
     let group = groups.lines().find(|row| row.split(':').nth(2) == Some(&gid)).and_then(|row| row.split(':').next());
     let more = [
         ("dns", resolver(&text_of("/etc/resolv.conf"))),
@@ -51,7 +52,8 @@ pub(super) fn add(facts: &mut Map) {
 
 fn release(facts: &mut Map) {
     let text = |name: &str| facts[name].as_str().unwrap_or_default().to_owned();
-    let (os, mut release) = (text("os"), text("osrelease"));
+    let os = text("os");
+    let mut release = text("osrelease");
     for (name, same) in [("id", "os"), ("codename", "oscodename"), ("release", "osrelease")] {
         facts.insert(format!("lsb_distrib_{name}"), facts[same].clone());
     }

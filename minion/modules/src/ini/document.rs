@@ -25,9 +25,12 @@ struct Line {
 impl Document {
     pub(super) fn parse(text: &str, separator: &str) -> Self {
         let separator = Some(separator.trim()).filter(|sign| !sign.is_empty()).unwrap_or(separator);
-        let (mut sections, mut section, mut indent) = (Vec::new(), Section::default(), 0);
+        let mut sections = Vec::new();
+        let mut section = Section::default();
+        let mut indent = 0;
         for line in text.lines() {
-            let (bare, depth) = (line.trim(), line.len() - line.trim_start().len());
+            let bare = line.trim();
+            let depth = line.len() - line.trim_start().len();
             if let Some((name, comment)) = header(bare) {
                 let next = Section { name: name.into(), comment: comment.into(), lines: Vec::new() };
                 sections.push(std::mem::replace(&mut section, next));

@@ -74,13 +74,15 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Function
 }
 
 fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: bool) -> Result<Map, FunctionError> {
-    let (old, mut changes) = (document.options(section), Map::new());
+    let old = document.options(section);
+    let mut changes = Map::new();
     for (key, before) in old.iter().filter(|(key, _)| is_strict && !wanted.contains_key(*key)) {
         document.remove(section, key);
         changes.insert(key.clone(), json!({"before": before, "after": null}));
     }
     for (key, value) in wanted {
-        let (before, after) = (old.get(key).and_then(Value::as_str), document::as_written(&python::text(value)));
+        let before = old.get(key).and_then(Value::as_str);
+        let after = document::as_written(&python::text(value));
         if after.lines().skip(1).any(|line| document::header(line.trim()).is_some()) {
             return Err(FunctionError::Failed(format!(
                 "A line in the value of {key} would begin a section: join it to the one before"

@@ -37,7 +37,8 @@ type Compare = fn(&Filter<'_>) -> Commands;
 type Commands = Result<Vec<Vec<String>>, FunctionError>;
 
 fn look(host: &Host, args: &Args, compare: Compare) -> Looked {
-    let (name, declarations) = (args.required_text("name")?, declarations(args)?);
+    let name = args.required_text("name")?;
+    let declarations = declarations(args)?;
     let mut needed = Vec::new();
     for args in &declarations {
         match Filter::new(host, args).and_then(|filter| filter.foretell(compare)) {
@@ -192,7 +193,8 @@ fn flush(filter: &Filter<'_>) -> Commands {
 }
 
 fn set_policy(filter: &Filter<'_>) -> Commands {
-    let (chain, policy) = (filter.chain("chain")?, filter.args.word("policy", "")?);
+    let chain = filter.chain("chain")?;
+    let policy = filter.args.word("policy", "")?;
     unless(filter.count(&["-P", &chain, &policy])? > 0, vec!["--policy".into(), chain, policy])
 }
 

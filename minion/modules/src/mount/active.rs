@@ -61,7 +61,8 @@ impl Active {
             let device = device.split_once('#').map_or(device, |(_, device)| device);
             return Ok(device.trim_end_matches('/') == source.trim_end_matches('/'));
         }
-        let (path, block) = (host.resolve(device), source.trim_start_matches("/dev/"));
+        let path = host.resolve(device);
+        let block = source.trim_start_matches("/dev/");
         let image = host.read_text(format!("/sys/block/{block}/loop/backing_file"))?;
         if path == host.resolve(source) || image.is_some_and(|image| path == host.resolve(image.trim_end())) {
             return Ok(true);

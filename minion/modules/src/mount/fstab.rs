@@ -38,8 +38,10 @@ impl Entry {
 
     /// `text` with this entry, and Salt's word for that change; `None` if it has it.
     pub(super) fn kept_in(&self, text: &str, args: &Args) -> Result<Option<(String, &'static str)>, ArgumentError> {
-        let (own, compared) = (self.comparable(), self.identifying_fields(args)?);
-        let (mut is_there, mut is_updated) = (false, false);
+        let own = self.comparable();
+        let compared = self.identifying_fields(args)?;
+        let mut is_there = false;
+        let mut is_updated = false;
         let new = file_of(text.lines().map(|line| {
             let other = Self::parse(line).map(|entry| entry.comparable());
             let other = other.filter(|other| compared.iter().all(|at| other[*at] == own[*at]));

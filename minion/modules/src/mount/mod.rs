@@ -55,9 +55,12 @@ impl Steps {
 }
 
 fn mounted(host: &Host, args: &Args) -> Looked {
-    let (entry, (config, fstab)) = (wanted(host, args)?, read_fstab(host, args)?);
-    let (name, persists) = (&entry.name, args.flag("persist", true)?);
-    let (mut steps, mut changes) = (Steps::default(), json!({}));
+    let entry = wanted(host, args)?;
+    let (config, fstab) = read_fstab(host, args)?;
+    let name = &entry.name;
+    let persists = args.flag("persist", true)?;
+    let mut steps = Steps::default();
+    let mut changes = json!({});
     match Active::at(host, name)? {
         None => {
             if args.flag("mkmnt", false)? && host.metadata(name)?.is_none() {
@@ -109,8 +112,10 @@ fn remounted(host: &Host, args: &Args) -> Looked {
 }
 
 fn unmounted(host: &Host, args: &Args) -> Looked {
-    let (name, device) = (absolute(host, args, "name")?, args.filled_line("device")?);
-    let (mut steps, mut changes) = (Steps::default(), json!({}));
+    let name = absolute(host, args, "name")?;
+    let device = args.filled_line("device")?;
+    let mut steps = Steps::default();
+    let mut changes = json!({});
     if let Some(active) = Active::at(host, &name)?
         && device.as_ref().map_or(Ok(true), |device| active.is_of(host, args, device, &name))?
     {

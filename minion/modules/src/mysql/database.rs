@@ -6,10 +6,13 @@ use saltern_host::{Args, FunctionError, Found, Host, Looked, python};
 use serde_json::{Value, json};
 
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let (name, client) = (line("name", &args.required_text("name")?)?, Client::new(host, args)?);
-    let (subject, row) = (format!("Database {name}"), find(host, &client, &name)?.unwrap_or_default());
+    let name = line("name", &args.required_text("name")?)?;
+    let client = Client::new(host, args)?;
+    let subject = format!("Database {name}");
+    let row = find(host, &client, &name)?.unwrap_or_default();
     let plain = |name: &str| name.to_lowercase().replace("utf8mb3", "utf8");
-    let (mut changes, mut sql) = (json!({}), format!("DATABASE {}", identifier(&name)));
+    let mut changes = json!({});
+    let mut sql = format!("DATABASE {}", identifier(&name));
     for (argument, words) in [("character_set", "CHARACTER SET"), ("collate", "COLLATE")] {
         let Some(wanted) = args.filled_line(argument)? else { continue };
         sql += &format!(" {words} {}", literal(&wanted));
@@ -27,7 +30,8 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 }
 
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let (name, client) = (line("name", &args.required_text("name")?)?, Client::new(host, args)?);
+    let name = line("name", &args.required_text("name")?)?;
+    let client = Client::new(host, args)?;
     if name.eq_ignore_ascii_case("mysql") {
         return Err(saltern_host::ArgumentError("the database mysql holds the server's users, and stays".into()).into());
     }

@@ -64,16 +64,19 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
 
 impl Grant {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let (grant, database) = (args.required_text("grant")?, line("database", &args.required_text("database")?)?);
-        let (account, mut named) = (Account::read(args, "user")?, privileges(&grant)?);
+        let grant = args.required_text("grant")?;
+        let database = line("database", &args.required_text("database")?)?;
+        let account = Account::read(args, "user")?;
+        let mut named = privileges(&grant)?;
         named.extend(args.flag("grant_option", false)?.then(|| GRANT_OPTION.into()));
-        let (subject, object) =
-            (format!("Grant {grant} on {database} to {account}"), object(&database, args.flag("escape", true)?)?);
+        let subject = format!("Grant {grant} on {database} to {account}");
+        let object = object(&database, args.flag("escape", true)?)?;
         Ok(Self { client: Client::new(host, args)?, account, object, named, subject })
     }
 
     fn held(&self, host: &Host) -> Result<Privileges, FunctionError> {
-        let (on, mut held) = (format!(" ON {} TO ", self.object), Privileges::new());
+        let on = format!(" ON {} TO ", self.object);
+        let mut held = Privileges::new();
         let shown = self.client.ask(host, &format!("SHOW GRANTS FOR {}", self.account.sql()))?;
         for (list, rest) in shown.lines().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(&on)) {
             if !rest.starts_with("PUBLIC") {
@@ -106,7 +109,8 @@ fn covers(held: &Privileges, privilege: &str) -> bool {
 
 /// Reads `select (id, name), insert`. `USAGE` is no privilege at all.
 fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
-    let (mut privileges, mut in_columns) = (Privileges::new(), false);
+    let mut privileges = Privileges::new();
+    let mut in_columns = false;
     let separates = |letter| {
         in_columns = letter == '(' || in_columns && letter != ')';
         letter == ',' && !in_columns
@@ -149,7 +153,8 @@ fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
 
 /// What `ssl_option` asks for as SQL, unless `user` has it.
 fn required_tls(args: &Args, user: &Value) -> Result<Option<String>, ArgumentError> {
-    let (mut clauses, mut holds) = (Vec::new(), true);
+    let mut clauses = Vec::new();
+    let mut holds = true;
     for (name, value) in args.mapping("ssl_option")?.iter().filter(|(_, value)| python::is_true(value)) {
         let name = name.to_uppercase();
         let (clause, has) = match name.as_str() {

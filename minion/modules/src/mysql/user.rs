@@ -52,7 +52,8 @@ enum Credential {
 }
 
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let (account, client) = (Account::read(args, "name")?, Client::new(host, args)?);
+    let account = Account::read(args, "name")?;
+    let client = Client::new(host, args)?;
     let (plugin, credential) = wanted(host, args, &client)?;
     let clause = match &credential {
         Credential::Hash(hash) if hash.is_empty() => String::new(),
@@ -110,7 +111,8 @@ fn wanted(host: &Host, args: &Args, client: &Client) -> Result<(String, Credenti
 }
 
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let (account, client) = (Account::read(args, "name")?, Client::new(host, args)?);
+    let account = Account::read(args, "name")?;
+    let client = Client::new(host, args)?;
     if account.find(host, &client)?.is_none() {
         return Found::as_wanted(format!("User {account} is not present, so it cannot be removed"));
     }

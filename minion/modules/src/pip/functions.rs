@@ -43,7 +43,8 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     let program =
         if host.is_file(&bin_env) { Path::new(&bin_env).into() } else { Path::new(&bin_env).join("bin/python") };
     let missing = || FunctionError::Failed(format!("bin_env has to be an absolute path that exists, not {bin_env}"));
-    let (mut owners, mut is_open) = (BTreeSet::new(), false);
+    let mut owners = BTreeSet::new();
+    let mut is_open = false;
     for part in program.ancestors().chain(host.resolve(&program).ancestors()) {
         let found = host.symlink_metadata(part)?.filter(|_| part.is_absolute()).ok_or_else(missing)?;
         let is_guarded = found.is_symlink() || (found.mode() & 0o1000 != 0 && !part.starts_with(&bin_env));
@@ -60,7 +61,8 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
 }
 
 fn list(host: &Host, args: &Args) -> Outcomes {
-    let (mut installed, prefix) = (reader(host, args)?.installed(host)?, args.text("prefix")?.unwrap_or_default());
+    let mut installed = reader(host, args)?.installed(host)?;
+    let prefix = args.text("prefix")?.unwrap_or_default();
     installed.retain(|name, _| name.to_lowercase().starts_with(&prefix.to_lowercase()));
     Ok(json!(installed).into())
 }

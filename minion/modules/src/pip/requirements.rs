@@ -116,7 +116,8 @@ impl Request {
 
     /// Installs, and returns what came and what went.
     pub(super) fn install(&self, host: &HostMut) -> Result<[Vec<String>; 2], FunctionError> {
-        let (before, (install, _files)) = (self.pip.installed(host)?, self.install_command(host)?);
+        let before = self.pip.installed(host)?;
+        let (install, _files) = self.install_command(host)?;
         host.run(&install)?.checked()?;
         let after = self.pip.installed(host)?;
         Ok([beyond(&after, &before), beyond(&before, &after)])
@@ -170,8 +171,8 @@ fn copy(host: &Host, first: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, 
     let mut open = vec![first.clone()];
     for _ in 0..INCLUDES_MAX {
         let Some(path) = open.pop() else { break };
-        let (content, copy) =
-            (host.fetch(&format!("salt://{}", path.display()), saltenv)?.bytes()?, dir.join(&path));
+        let content = host.fetch(&format!("salt://{}", path.display()), saltenv)?.bytes()?;
+        let copy = dir.join(&path);
         let write = || {
             std::fs::create_dir_all(copy.parent().unwrap_or(dir))?;
             std::fs::write(&copy, &content)?;

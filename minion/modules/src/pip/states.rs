@@ -38,7 +38,8 @@ const UNCHANGED: &str = "All specified packages are already installed";
 fn installed(host: &Host, args: &Args) -> Looked {
     let is_named = ["pkgs", "requirements", "editable"].iter().all(|other| args.get(other).is_none());
     let request = Request::new(Pip::of(host, args)?, specifiers(args, if is_named { "name" } else { "pkgs" })?, args)?;
-    let (foreseen, names) = (request.foresee(host)?, request.names()?);
+    let foreseen = request.foresee(host)?;
+    let names = request.names()?;
     let forced =
         if args.flag("force_reinstall", false)? { foreseen.clone().unwrap_or(names.clone()) } else { Vec::new() };
     let act = move |host: &HostMut| {
@@ -64,7 +65,8 @@ fn changes(packages: &[String]) -> Value {
 }
 
 fn removed(host: &Host, args: &Args) -> Looked {
-    let (name, args) = (args.word("name", "._-")?, args.clone());
+    let name = args.word("name", "._-")?;
+    let args = args.clone();
     if version_of(&Pip::of(host, &args)?.installed(host)?, &name).is_none() {
         return Found::as_wanted("Package is not installed.");
     }

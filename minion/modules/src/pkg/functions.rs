@@ -51,7 +51,9 @@ fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), FunctionError>)
 }
 
 fn version(host: &Host, args: &Args) -> Outcomes {
-    let (names, inventory, mut answers) = (args.rest_texts()?, inventory(host)?, Map::new());
+    let names = args.rest_texts()?;
+    let inventory = inventory(host)?;
+    let mut answers = Map::new();
     for name in &names {
         if name.contains('*') {
             let glob = Glob::new(name);
@@ -65,12 +67,14 @@ fn version(host: &Host, args: &Args) -> Outcomes {
 }
 
 fn version_cmp(host: &Host, args: &Args) -> Outcomes {
-    let (left, right) = (args.required_text("pkg1")?, args.required_text("pkg2")?);
+    let left = args.required_text("pkg1")?;
+    let right = args.required_text("pkg2")?;
     Ok(json!(provider(host)?.scheme().compare(&left, &right, args.flag("ignore_epoch", false)?) as i8).into())
 }
 
 fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
-    let (inventory, as_list) = (inventory(host)?, args.flag("versions_as_list", false)?);
+    let inventory = inventory(host)?;
+    let as_list = args.flag("versions_as_list", false)?;
     let list = if args.flag("removed", false)? { &inventory.residual } else { &inventory.installed };
     let shown = |versions: &str| if as_list { versions.split(',').collect() } else { json!(versions) };
     Ok(list.iter().map(|(name, versions)| (name, shown(versions))).collect::<Value>().into())
@@ -78,7 +82,9 @@ fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
 
 fn newer_versions(host: &Host, names: &[String], args: &Args) -> Result<Map, FunctionError> {
     refresh_once(host, args)?;
-    let (offers, inventory, scheme) = (offers(host, names, args)?, inventory(host)?, provider(host)?.scheme());
+    let offers = offers(host, names, args)?;
+    let inventory = inventory(host)?;
+    let scheme = provider(host)?.scheme();
     let answer = |name: &String| {
         let is_newer = |offered: &&str| inventory.installed.get(name).is_none_or(|have| newer(scheme, offered, have));
         let offered = offers.get(name).map(|offer| offer.candidate.as_str()).filter(is_newer);
@@ -112,7 +118,8 @@ fn owner(host: &Host, args: &Args) -> Outcomes {
 }
 
 fn file_list(host: &Host, args: &Args) -> Outcomes {
-    let (mut files, mut errors) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut errors = Vec::new();
     for name in packages(args)? {
         match provider(host)?.files(host, &name) {
             Ok(paths) => files.extend(paths.lines().map(str::to_owned)),
@@ -123,7 +130,8 @@ fn file_list(host: &Host, args: &Args) -> Outcomes {
 }
 
 fn install(host: &HostMut, args: &Args) -> Outcomes {
-    let (mut wanted, inventory) = (Wanted::read(host, args)?, inventory(host)?);
+    let mut wanted = Wanted::read(host, args)?;
+    let inventory = inventory(host)?;
     // By hand, installing what is there upgrades it.
     for package in wanted.iter_mut().filter(|package| inventory.installed.contains_key(&package.name)) {
         if matches!(package.version, Version::Any) {
@@ -158,7 +166,8 @@ fn upgrade(host: &HostMut, args: &Args) -> Outcomes {
 }
 
 fn hold(host: &HostMut, args: &Args, held: bool) -> Outcomes {
-    let (names, before) = (names(&Wanted::read(host, args)?), inventory(host)?);
+    let names = names(&Wanted::read(host, args)?);
+    let before = inventory(host)?;
     provider(host)?.hold(host, &names, held)?;
     let answer = |name: &String| {
         let (changes, state) = match (before.held.contains(name), held) {

@@ -45,7 +45,8 @@ impl Installation {
 
     /// Installs, and makes sure that the database then shows it. Packages that were held stay so.
     pub(super) fn carry_out(&mut self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
-        let (provider, before) = (provider(host)?, inventory(host)?);
+        let provider = provider(host)?;
+        let before = inventory(host)?;
         for (packages, again) in [(&self.missing, false), (&self.again, true)] {
             if packages.is_empty() {
                 continue;
@@ -81,7 +82,8 @@ impl Installation {
     }
 
     fn is_installed(&mut self, host: &Host, Wanted { name, version }: &Wanted, args: &Args) -> Result<bool, FunctionError> {
-        let (provider, inventory) = (provider(host)?, inventory(host)?);
+        let provider = provider(host)?;
+        let inventory = inventory(host)?;
         let Some(installed) = inventory.installed.get(name) else {
             // Another package stands in only for a name that is purely virtual.
             let resolves =
@@ -90,7 +92,8 @@ impl Installation {
             let is_virtual = is_provided && offers(host, std::slice::from_ref(name), args)?.is_empty();
             return Ok(is_virtual || args.flag("only_upgrade", false)?);
         };
-        let (scheme, or_newer) = (provider.scheme(), args.flag("allow_updates", false)?);
+        let scheme = provider.scheme();
+        let or_newer = args.flag("allow_updates", false)?;
         Ok(match version {
             Version::Any => true,
             Version::Latest => self.latest.get(name).is_none_or(|offer| !newer(scheme, &offer.candidate, installed)),
@@ -137,7 +140,8 @@ fn item(
     dir: &Path,
     args: &Args,
 ) -> Result<Item, FunctionError> {
-    let (provider, name) = (provider(host)?, &package.name);
+    let provider = provider(host)?;
+    let name = &package.name;
     let offer = || Ok::<_, FunctionError>(offers(host, std::slice::from_ref(name), args)?.remove(name));
     match &package.version {
         Version::Any => Ok(Item::Named(name.clone())),
@@ -145,7 +149,8 @@ fn item(
             Ok(offer()?.map_or_else(|| Item::Named(name.clone()), |offer| Item::Version(name.clone(), offer.candidate)))
         }
         Version::Within(constraint) => {
-            let (Offer { candidate, versions }, scheme) = (offer()?.unwrap_or_default(), provider.scheme());
+            let Offer { candidate, versions } = offer()?.unwrap_or_default();
+            let scheme = provider.scheme();
             let fitting = || versions.iter().filter(|version| constraint.allows(scheme, version, false));
             // The candidate goes first, because it honours pins.
             let best = fitting().find(|version| **version == candidate);

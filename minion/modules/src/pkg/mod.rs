@@ -77,7 +77,9 @@ fn newer(scheme: Scheme, version: &str, installed: &str) -> bool {
 
 /// The names in the database that removing the packages of a call concerns.
 fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, FunctionError> {
-    let (wanted, inventory, scheme) = (Wanted::read(host, args)?, inventory(host)?, provider(host)?.scheme());
+    let wanted = Wanted::read(host, args)?;
+    let inventory = inventory(host)?;
+    let scheme = provider(host)?.scheme();
     let mut found = Vec::new();
     for Wanted { name, version } in wanted {
         let residual = inventory.residual.get(&name).filter(|_| purge);

@@ -16,7 +16,8 @@ impl Provider for Pacman {
     }
 
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
-        let (mut inventory, mut name) = (Inventory::default(), "");
+        let mut inventory = Inventory::default();
+        let mut name = "";
         let listing = list(host, &host.tool("pacman --query --info"))?;
         for (field, value) in listing.lines().filter_map(|line| line.split_once(" : ")) {
             match field.trim_end() {

@@ -65,7 +65,8 @@ fn installed(host: &Host, args: &Args) -> Looked {
     }
     let is_refreshed = refresh_for(host, &wanted, args)?;
     let mut plan = Installation::plan(host, &wanted, args)?;
-    let (inventory, hold) = (inventory(host)?, args.optional_flag("hold")?);
+    let inventory = inventory(host)?;
+    let hold = args.optional_flag("hold")?;
     let real = plan.present.iter().chain(&plan.again).filter(|package| inventory.installed.contains_key(&package.name));
     let toggled =
         names(real.chain(&plan.missing).filter(|package| hold == Some(!inventory.held.contains(&package.name))));
@@ -85,7 +86,8 @@ fn installed(host: &Host, args: &Args) -> Looked {
     };
     let mut foretold: Map = toggled.iter().map(|name| (name.clone(), hold_change(held))).collect();
     foretold.extend(foretell(host, &plan)?);
-    let (args, done) = (args.clone(), comment("were"));
+    let args = args.clone();
+    let done = comment("were");
     Found::differs(StateResult::new(comment("would be"), foretold.clone()), move |host| {
         let toggle =
             |now: bool| if now && !toggled.is_empty() { provider(host)?.hold(host, &toggled, held) } else { Ok(()) };
@@ -140,7 +142,8 @@ fn removed(host: &Host, args: &Args, purge: bool) -> Looked {
     }
     let going = provider(host)?.removals(host, &names)?;
     let changes: Map = going.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
-    let (comment, args) = (format!("The following packages will be {verb}: {}.", going.join(", ")), args.clone());
+    let comment = format!("The following packages will be {verb}: {}.", going.join(", "));
+    let args = args.clone();
     Found::differs(StateResult::new(comment, changes), move |host| {
         let done = format!("All targeted packages were {verb}.");
         transaction(host, done, || provider(host)?.remove(host, &names, purge, &args))
@@ -149,7 +152,9 @@ fn removed(host: &Host, args: &Args, purge: bool) -> Looked {
 
 fn uptodate(host: &Host, args: &Args) -> Looked {
     refresh_if(host, args, false)?;
-    let (only, inventory, args) = (args.items("pkgs")?, inventory(host)?, args.clone());
+    let only = args.items("pkgs")?;
+    let inventory = inventory(host)?;
+    let args = args.clone();
     let mut upgrades = provider(host)?.upgrades(host, args.flag("dist_upgrade", false)?, &args)?;
     upgrades.retain(|name, _| only.is_empty() || only.contains(name));
     if upgrades.is_empty() {

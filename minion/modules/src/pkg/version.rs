@@ -18,7 +18,8 @@ pub(super) enum Scheme {
 
 impl Scheme {
     pub(super) fn compare(self, left: &str, right: &str, ignore_epoch: bool) -> Ordering {
-        let ([left_epoch, left, left_release], [right_epoch, right, right_release]) = (parts(left), parts(right));
+        let [left_epoch, left, left_release] = parts(left);
+        let [right_epoch, right, right_release] = parts(right);
         let epoch = if ignore_epoch { Ordering::Equal } else { numbers(left_epoch, right_epoch) };
         epoch.then_with(|| match self {
             Self::Debian => debian(left, right).then_with(|| debian(left_release, right_release)),

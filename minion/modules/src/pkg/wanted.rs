@@ -27,7 +27,8 @@ pub(super) enum Version {
 impl Wanted {
     pub(super) fn read(host: &Host, args: &Args) -> Result<Vec<Self>, FunctionError> {
         args.at_most_one(&["pkgs", "sources"])?;
-        let (provider, is_files) = (provider(host)?, args.get("sources").is_some() && args.filled("pkgs").is_none());
+        let provider = provider(host)?;
+        let is_files = args.get("sources").is_some() && args.filled("pkgs").is_none();
         let pairs = if is_files {
             args.texts_by_name("sources")?
         } else if args.get("pkgs").is_some() {

@@ -120,7 +120,9 @@ impl Privileges {
 
     /// The kind's letter for `acldefault`, and a query for the name, access list and owner of each object that is meant.
     fn objects(&self) -> (char, String) {
-        let (name, schema, all) = (literal(&self.object), literal(&identifier(&self.schema)), self.means_all());
+        let name = literal(&self.object);
+        let schema = literal(&identifier(&self.schema));
+        let all = self.means_all();
         let global = |table, it, owner| {
             format!("SELECT quote_ident({it}name), {it}acl, {owner} FROM {table} WHERE {it}name = {name}")
         };

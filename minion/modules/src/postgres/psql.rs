@@ -133,7 +133,8 @@ pub(super) fn alterations(
     row: &Value,
     table: &[Clause],
 ) -> Result<(Value, String), ArgumentError> {
-    let (mut changes, mut sql) = (json!({}), String::new());
+    let mut changes = json!({});
+    let mut sql = String::new();
     for (argument, words, quote) in table {
         if let Some(value) = args.filled_line(argument)?.filter(|value| row[argument] != *value) {
             sql += &object.statement("ALTER", &format!("{words} {}", quote(&value)));

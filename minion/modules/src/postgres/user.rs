@@ -17,14 +17,16 @@ const ATTRIBUTES: [(&str, &str, &str); 6] = [
 ];
 
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let (role, valid_until) = (Object::new(host, args, "User")?, args.filled_line("valid_until")?);
+    let role = Object::new(host, args, "User")?;
+    let valid_until = args.filled_line("valid_until")?;
     let expiry = literal(valid_until.as_deref().unwrap_or("infinity"));
     let query = format!(
         "SELECT *, coalesce(rolvaliduntil, 'infinity') = {expiry}::timestamptz AS has_expiry, \
          ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid) AS groups FROM pg_roles r WHERE rolname"
     );
     let row = role.find(host, &query)?.unwrap_or_default();
-    let (mut changes, mut options) = (json!({}), String::new());
+    let mut changes = json!({});
+    let mut options = String::new();
     for (argument, column, keyword) in ATTRIBUTES {
         if let Some(wanted) = args.optional_flag(argument)?.filter(|wanted| row[column] != *wanted) {
             options += &format!(" {}{keyword}", if wanted { "" } else { "NO" });

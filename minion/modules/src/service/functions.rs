@@ -61,7 +61,8 @@ fn running(host: &Host, args: &Args) -> Outcomes {
     if !pattern.contains(['*', '?', '[']) {
         return is(host, args, |status| status.running);
     }
-    let (provider, glob) = (provider(host)?, Glob::new(&pattern));
+    let provider = provider(host)?;
+    let glob = Glob::new(&pattern);
     let is_instance = |name: &str| !(name.ends_with('@') || name.contains("@.") || name.starts_with('-'));
     let names = provider.list(host, Selection::All)?.into_iter().filter(|name| glob.matches(name) && is_instance(name));
     let each = names.map(|name| provider.status(host, &name, args).map(|status| (name, status.running)));

@@ -55,7 +55,8 @@ pub(crate) const STATES: &[State] = &[
 fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
     args.refuse("enabled", "the parameter is called enable")?;
     args.seconds("init_delay")?;
-    let (name, enable) = (name(args)?, args.optional_flag("enable")?);
+    let name = name(args)?;
+    let enable = args.optional_flag("enable")?;
     let found = status(host, args)?;
     if !found.available && !found.running {
         return unavailable(host, &name, wanted.then_some("started"));
@@ -78,7 +79,8 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
         (None, None) if wanted => format!("Started service {name}"),
         (None, None) => format!("Service {name} was killed"),
     };
-    let (changes, args) = (json!({&name: wanted || switch.is_some()}), args.clone());
+    let changes = json!({&name: wanted || switch.is_some()});
+    let args = args.clone();
     Found::differs(StateResult::new(foretold, changes.clone()), move |host| {
         masks.into_iter().try_for_each(|runtime| systemd::set_masked(host, &name, false, runtime))?;
         if moves {
@@ -100,7 +102,8 @@ fn restarted(host: &Host, args: &Args) -> Looked {
         (true, true, false) => (Action::Reload, "reloaded"),
         (true, false, _) => (Action::Restart, "restarted"),
     };
-    let (changes, args) = (json!({name(args)?: true}), args.clone());
+    let changes = json!({name(args)?: true});
+    let args = args.clone();
     Found::differs(StateResult::new(format!("Service is set to be {done}"), changes.clone()), move |host| {
         perform_and_wait(host, &args, action)?;
         Ok(StateResult::new(format!("Service {done}"), changes))
@@ -108,14 +111,17 @@ fn restarted(host: &Host, args: &Args) -> Looked {
 }
 
 fn enabled(host: &Host, args: &Args, wanted: bool) -> Looked {
-    let (name, found, (action, state)) = (name(args)?, status(host, args)?, boot(wanted));
+    let name = name(args)?;
+    let found = status(host, args)?;
+    let (action, state) = boot(wanted);
     if !found.available {
         return unavailable(host, &name, wanted.then_some(state));
     }
     if found.enabled != Some(!wanted) {
         return Found::as_wanted(format!("Service {name} is already {state}, and is in the desired state"));
     }
-    let (changes, args) = (json!({&name: true}), args.clone());
+    let changes = json!({&name: true});
+    let args = args.clone();
     Found::differs(StateResult::new(format!("Service {name} set to be {state}"), changes.clone()), move |host| {
         perform(host, &args, action)?;
         Ok(StateResult::new(format!("Service {name} has been {state}, and is in the desired state"), changes))
@@ -123,7 +129,8 @@ fn enabled(host: &Host, args: &Args, wanted: bool) -> Looked {
 }
 
 fn masked(host: &Host, args: &Args, wanted: bool) -> Looked {
-    let (name, runtime) = (name(args)?, args.flag("runtime", false)?);
+    let name = name(args)?;
+    let runtime = args.flag("runtime", false)?;
     let prefix = if runtime { "runtime " } else { "" };
     let state = format!("{prefix}{}", if wanted { "masked" } else { "unmasked" });
     if systemd::is_masked(host, &name, runtime) == wanted {

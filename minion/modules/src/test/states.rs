@@ -72,7 +72,8 @@ fn configurable(host: &Host, args: &Args) -> Looked {
         Some(word) if word.eq_ignore_ascii_case("random") => Ok(coins.as_bytes()[coin] < 128),
         _ => args.flag(name, true),
     };
-    let (changes, result) = (flag("changes", 0)?, flag("result", 1)?);
+    let changes = flag("changes", 0)?;
+    let result = flag("result", 1)?;
     let report = StateResult::new(comment(args, ""), if changes { pretended() } else { json!({}) });
     let report = StateResult { result: Some(result), warnings: args.texts("warnings")?, ..report };
     let fails = !result && args.flag("allow_test_mode_failure", false)?;
@@ -89,7 +90,8 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
         ("listing", "<class 'list'>", Value::is_array),
         ("dictionary", "<class 'dict'>", Value::is_object),
     ];
-    let (mut failed, mut passed) = (String::new(), String::new());
+    let mut failed = String::new();
+    let mut passed = String::new();
     for (argument, kind, fits) in checks {
         for key in args.texts(argument)? {
             match host.tree().pillar(&key, ":")? {

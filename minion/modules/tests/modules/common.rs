@@ -31,7 +31,8 @@ pub const INNER: &str = "SALTERN_TEST_INNER";
 
 /// Runs the current test again behind `prefix`, a line of shell, with `value` in [`INNER`].
 pub fn again(prefix: &str, value: &str) -> Output {
-    let (program, thread) = (std::env::current_exe().expect("a program"), std::thread::current());
+    let program = std::env::current_exe().expect("a program");
+    let thread = std::thread::current();
     let mut command = Command::new("sh");
     command.args(["-c", &format!(r#"{prefix} "$0" --nocapture --exact "$1""#)]).arg(program).args(thread.name());
     command.env(INNER, value).output().expect("sh")

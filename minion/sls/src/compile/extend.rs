@@ -106,7 +106,8 @@ impl High {
             });
             each.collect()
         };
-        let (mut references, mut earlier) = (Vec::new(), Vec::new());
+        let mut references = Vec::new();
+        let mut earlier = Vec::new();
         for item in items(list) {
             let Some(reference) = Reference::parse(&item, place)? else { continue };
             match reference.module.as_str() {
@@ -136,7 +137,8 @@ impl Body {
             }
             return;
         };
-        let (name, mut found) = (text(&name), false);
+        let name = text(&name);
+        let mut found = false;
         for own in &mut self.items {
             *own = match get(own, name.as_str()) {
                 Some(old) if is_forward(&name) => {

@@ -65,7 +65,8 @@ impl<'a> Reader<'a> {
             }
             let read = self.renderer.sls(environment, &sls, &Value::UNDEFINED).and_then(|document| {
                 let document = document.ok_or_else(|| missing_sls(environment, &sls, place))?;
-                let (environment, included_from) = (environment.clone(), included_from.into());
+                let environment = environment.clone();
+                let included_from = included_from.into();
                 self.document(&document, &Declaration { sls, environment, included_from, ..Declaration::default() })
             });
             if let Err(mut error) = read {
@@ -131,7 +132,8 @@ impl<'a> Reader<'a> {
 
 /// The declaration `body`, which stands under `keys`.
 fn declare(document: &Document, origin: &Declaration, keys: &[&str], body: &Value) -> Result<Declaration, Error> {
-    let (id, mut declaration) = (keys.join(": "), Declaration { place: document.place(keys), ..origin.clone() });
+    let id = keys.join(": ");
+    let mut declaration = Declaration { place: document.place(keys), ..origin.clone() };
     let mut entries = match body.as_str() {
         Some(short) if short.contains('.') => vec![(body.clone(), list_of::<Value>([]))],
         None if body.kind() == ValueKind::Map => pairs(body),

@@ -98,7 +98,9 @@ impl State {
             chunk.insert("name".into(), name);
             chunk.extend(items(&own).iter().flat_map(pairs).map(|(key, value)| (text(&key), value)));
             chunk.insert("fun".into(), function.into());
-            let (name, sls, place) = (text(&chunk["name"]), declaration.sls.clone(), body.place.clone());
+            let name = text(&chunk["name"]);
+            let sls = declaration.sls.clone();
+            let place = body.place.clone();
             Self {
                 id: id.into(),
                 name,

@@ -42,7 +42,8 @@ impl Low {
         let distinct: IndexMap<String, State> = states.map(|state| (state.tag(), state)).collect();
         let mut graph = Graph::new(distinct.into_values().collect());
         all((0..graph.states.len()).map(|state| graph.resolve(state)))?;
-        let (steps, mut listeners) = (graph.sort().map_err(|error| vec![error])?, Vec::new());
+        let steps = graph.sort().map_err(|error| vec![error])?;
+        let mut listeners = Vec::new();
         all(steps.iter().map(|step| {
             listeners.extend(graph.targets(step.state, "listen")?.into_iter().map(|source| (step.state, source)));
             listeners
@@ -88,7 +89,8 @@ impl Graph {
 
     /// The states that the requisite `name` of a state lists.
     fn targets(&self, state: usize, name: &str) -> Result<Vec<usize>, Error> {
-        let (state, mut targets) = (&self.states[state], Vec::new());
+        let state = &self.states[state];
+        let mut targets = Vec::new();
         for item in state.list(name) {
             let Some(Reference { module, target }) = Reference::parse(&item, &state.place)? else { continue };
             let found: Vec<&usize> = if is_pattern(&target) {
@@ -170,7 +172,8 @@ impl Graph {
         if order < 0.0 {
             order += self.cap + LAST;
         }
-        let (mut earliest, mut weight) = (order, Requisite::Onfail);
+        let mut earliest = order;
+        let mut weight = Requisite::Onfail;
         for (requisite, (dependent, _)) in self.dependents.get(&key).into_iter().flatten() {
             if *requisite >= weight {
                 (earliest, weight) = (earliest.min(self.declared_order(*dependent)), *requisite);
@@ -193,7 +196,8 @@ impl Graph {
 
     /// A circle among the steps that sorting has left, each of which waits for another of them.
     fn circle(&self) -> Option<Error> {
-        let (mut path, mut key) = (Vec::new(), *self.steps.keys().next()?);
+        let mut path = Vec::new();
+        let mut key = *self.steps.keys().next()?;
         while !path.contains(&key) {
             path.push(key);
             key = self.steps[&key].awaited().find(|awaited| self.steps.contains_key(awaited))?;

@@ -49,7 +49,8 @@ pub(crate) fn update(under: &Value, over: &Value, lists: bool) -> Value {
             under
         }
         (ValueKind::Seq, ValueKind::Seq) if lists => {
-            let (old, new) = (items(under), items(over));
+            let old = items(under);
+            let new = items(over);
             List::value(old.iter().chain(new.iter().filter(|item| !old.contains(item))).map(deep_copy).collect())
         }
         _ => deep_copy(over),

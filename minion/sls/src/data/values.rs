@@ -206,7 +206,8 @@ impl Object for Map {
     }
 
     fn call_method(self: &Arc<Self>, _: &mut State<'_, '_>, name: &str, args: &[Value]) -> Result<Value, Error> {
-        let (this, nothing) = (Value::from_dyn_object(self.clone()), Value::from(()));
+        let this = Value::from_dyn_object(self.clone());
+        let nothing = Value::from(());
         match name {
             "get" => {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;
@@ -291,7 +292,8 @@ impl Object for List {
     }
 
     fn call_method(self: &Arc<Self>, _: &mut State<'_, '_>, name: &str, args: &[Value]) -> Result<Value, Error> {
-        let (this, nothing) = (Value::from_dyn_object(self.clone()), Value::from(()));
+        let this = Value::from_dyn_object(self.clone());
+        let nothing = Value::from(());
         match name {
             "append" => {
                 let (item,): (Value,) = from_args(args)?;
@@ -397,7 +399,8 @@ fn compare(a: &Value, b: &Value) -> Result<Ordering, Error> {
     match (class(a), class(b)) {
         (0, 0) | (1, 1) => Ok(a.cmp(b)),
         (2, 2) | (3, 3) => {
-            let (a, b) = (iterate(a)?, iterate(b)?);
+            let a = iterate(a)?;
+            let b = iterate(b)?;
             match a.iter().zip(&b).find(|(a, b)| a != b) {
                 Some((a, b)) => compare(a, b),
                 None => Ok(a.len().cmp(&b.len())),

@@ -183,7 +183,8 @@ impl<'a> Loader<'a> {
     }
 
     fn mapping(&mut self, place: Span) -> Result<Value, YamlError> {
-        let (mut own, mut merged) = (IndexMap::new(), Vec::new());
+        let mut own = IndexMap::new();
+        let mut merged = Vec::new();
         loop {
             let (event, key_place) = self.event()?;
             let (key, merge) = match event {

@@ -85,7 +85,8 @@ impl Renderer {
 pub(super) fn add_filters(environment: &mut Environment<'_>) {
     for name in FOREIGN_FILTERS {
         environment.add_filter(name, move |mut values: Rest<Value>, named: Kwargs| {
-            let (host, function) = (current_host()?, format!("__filter__.{name}"));
+            let host = current_host()?;
+            let function = format!("__filter__.{name}");
             if !host.has(&function) {
                 return Err(Error::not_built_in(Feature::Other, format!("the filter '{name}'")).into_jinja());
             }

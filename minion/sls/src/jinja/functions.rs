@@ -108,7 +108,8 @@ impl Scope<'_> {
 
     /// The file that the argument `path` names, in the tree or on the host.
     fn read(&self, arguments: &Arguments) -> Result<Option<Vec<u8>>> {
-        let (url, environment) = (arguments.text(0, "path")?, arguments.text_or(1, "saltenv", self.environment));
+        let url = arguments.text(0, "path")?;
+        let environment = arguments.text_or(1, "saltenv", self.environment);
         let Some(path) = url.strip_prefix("salt://") else {
             let call =
                 Invocation { function: "file.read".into(), arguments: vec![url.into()], ..Invocation::default() };
@@ -183,7 +184,8 @@ fn item(scope: &Scope<'_>, arguments: &Arguments) -> Result {
 fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let lookup = dictionary(arguments.needed(0, "lookup_dict")?)?;
     let key = arguments.get(1, "grain").or(arguments.get(1, "pillar")).unwrap_or_else(|| "os_family".into());
-    let (entries, some) = (pairs(&lookup), |value: &Value| !value.is_none());
+    let entries = pairs(&lookup);
+    let some = |value: &Value| !value.is_none();
     let pick =
         |own: Value| entries.iter().find(|(key, _)| fits(&text(key), &text(&own))).map(|(_, value)| value.clone());
     let picked = find(scope.data(), &key, ":").iter().flat_map(items).filter_map(pick).find(some);
@@ -199,7 +201,8 @@ fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
 }
 
 fn config_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let (key, delimiter) = (arguments.needed(0, "key")?, arguments.delimiter(2));
+    let key = arguments.needed(0, "key")?;
+    let delimiter = arguments.delimiter(2);
     let found: Vec<Value> = scope.layers(arguments).filter_map(|layer| find(layer, &key, &delimiter)).collect();
     if !found.is_empty() && arguments.given(3, "merge").is_some_and(|strategy| text(&strategy) != "overwrite") {
         // What is merged into is a plain map, so that the filter `yaml` sorts it.
@@ -234,7 +237,8 @@ fn defaults_merge(_: &Scope<'_>, arguments: &Arguments) -> Result {
 }
 
 fn defaults_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
-    let (nodes, defaults) = (destination(arguments)?, or_empty(arguments.needed(1, "defaults")?)?);
+    let nodes = destination(arguments)?;
+    let defaults = or_empty(arguments.needed(1, "defaults")?)?;
     if let Some(map) = nodes.downcast_object_ref::<Map>() {
         for (name, node) in map.entries() {
             map.insert(name, merge(&defaults, &or_empty(node)?, arguments.flag(2, "merge_lists", true)));
@@ -244,7 +248,8 @@ fn defaults_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
 }
 
 fn slsutil_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
-    let (into, lists) = (dictionary(arguments.needed(0, "dest")?)?, arguments.flag(3, "merge_lists", false));
+    let into = dictionary(arguments.needed(0, "dest")?)?;
+    let lists = arguments.flag(3, "merge_lists", false);
     let strategy =
         if arguments.flag(2, "recursive_update", true) { Strategy::Recurse { lists } } else { Strategy::Overwrite };
     strategy.apply(&into, &dictionary(arguments.needed(1, "upd")?)?);
@@ -269,7 +274,8 @@ fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
         None => String::from_utf8(scope.read(arguments)?.ok_or_else(|| error(format!("{path} not found")))?)
             .map_err(failed)?,
     };
-    let (pipe, names) = (arguments.text_or(2, "default_renderer", "jinja|yaml"), map_of(arguments.by_name.clone()));
+    let pipe = arguments.text_or(2, "default_renderer", "jinja|yaml");
+    let names = map_of(arguments.by_name.clone());
     let source = match pipe.as_str() {
         pipe if pipe == "jinja|yaml" || source.starts_with("#!") => source,
         "jinja" => {
@@ -308,11 +314,13 @@ fn path_exists(scope: &Scope<'_>, arguments: &Arguments) -> Result {
 }
 
 fn list_tree(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let (tree, environment) = (scope.renderer.tree(), arguments.text_or(0, "saltenv", scope.environment));
+    let tree = scope.renderer.tree();
+    let environment = arguments.text_or(0, "saltenv", scope.environment);
     if scope.verb() == "list_states" {
         return tree.sls_names(&environment).map(list_of).map_err(failed);
     }
-    let (paths, prefix) = (tree.list(&environment).map_err(failed)?, arguments.text_or(1, "prefix", ""));
+    let paths = tree.list(&environment).map_err(failed)?;
+    let prefix = arguments.text_or(1, "prefix", "");
     let paths = paths.iter().filter(|path| path.ends_with('/') == (scope.verb() == "list_master_dirs"));
     Ok(list_of(paths.map(|path| path.trim_end_matches('/')).filter(|path| path.starts_with(prefix.trim_matches('/')))))
 }
@@ -336,7 +344,8 @@ fn matches(scope: &Scope<'_>, arguments: &Arguments) -> Result {
 }
 
 fn match_filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let (lookup, mut matcher) = (arguments.needed(0, "lookup")?, scope.renderer.matcher());
+    let lookup = arguments.needed(0, "lookup")?;
+    let mut matcher = scope.renderer.matcher();
     matcher.id = arguments.text_or(2, "minion_id", &matcher.id);
     for (target, value) in pairs(&lookup) {
         if matcher.matches(&arguments.text_or(1, "tgt_type", "compound"), &text(&target), ":").map_err(error)? {

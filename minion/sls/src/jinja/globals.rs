@@ -73,10 +73,12 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
             return Err(error("modulo by zero"));
         }
         if let (true, Some(a), Some(b)) = (left.is_integer() && right.is_integer(), left.as_i64(), right.as_i64()) {
-            let (a, b) = (i128::from(a), i128::from(b));
+            let a = i128::from(a);
+            let b = i128::from(b);
             return Ok((((a % b + b) % b) as i64).into());
         }
-        let (a, b) = (f64::try_from(left)?, f64::try_from(right)?);
+        let a = f64::try_from(left)?;
+        let b = f64::try_from(right)?;
         return Ok((a - b * (a / b).floor()).into());
     };
     let mut values = if right.is_tuple() { items(&right) } else { vec![right] };

@@ -8,7 +8,8 @@ use minijinja_contrib::pycompat::unknown_method_callback;
 pub(super) fn call(state: &mut State<'_, '_>, value: &Value, method: &str, values: &[Value]) -> Result<Value, Error> {
     let Some(own) = value.as_str() else { return unknown_method_callback(state, value, method, values) };
     let arguments = Arguments::of(values);
-    let (width, fill) = (|| arguments.number(0, "width", 0), || arguments.text_or(1, "fillchar", " "));
+    let width = || arguments.number(0, "width", 0);
+    let fill = || arguments.text_or(1, "fillchar", " ");
     let padding = |fill: &str| fill.repeat(width().saturating_sub(own.chars().count()));
     Ok(match method {
         "partition" | "rpartition" => {
@@ -85,7 +86,8 @@ fn split<'a>(own: &'a str, arguments: &Arguments, from_end: bool) -> Result<Vec<
         Some(between) => own.splitn(most, between).collect(),
         None => {
             let trim = if from_end { str::trim_end } else { str::trim_start };
-            let (mut parts, mut rest) = (Vec::new(), trim(own));
+            let mut parts = Vec::new();
+            let mut rest = trim(own);
             while !rest.is_empty() {
                 let last = || rest.rsplit_once(char::is_whitespace).map(|(rest, word)| (word, rest));
                 let cut = if from_end { last() } else { rest.split_once(char::is_whitespace) };

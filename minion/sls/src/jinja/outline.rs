@@ -181,9 +181,11 @@ impl Document {
     /// unless it is one line of JSON or flow YAML below a key.
     fn outline(&self) -> Option<String> {
         let (text, printed) = self.printed();
-        let (mut outline, mut done) = (String::new(), 0);
+        let mut outline = String::new();
+        let mut done = 0;
         for Range { start, end } in printed.filter(|range| !is_harmless(&text[range.clone()])) {
-            let (before, after) = (text[..start].trim_end_matches(' '), text[end..].trim_start_matches(' '));
+            let before = text[..start].trim_end_matches(' ');
+            let after = text[end..].trim_start_matches(' ');
             let is_block =
                 (before.is_empty() || before.ends_with('\n')) && (after.is_empty() || after.starts_with('\n'));
             let is_flow = text[start..end].starts_with(['[', '{']) && !text[start..end].contains('\n');

@@ -36,7 +36,9 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
     if source.matches("elif").count() > BRANCHES_MAX {
         return Err((1, format!("a template has at most {BRANCHES_MAX} elif: look the value up in a map")));
     }
-    let (mut out, mut endings, mut done) = (String::with_capacity(source.len() * 2), Vec::new(), 0);
+    let mut out = String::with_capacity(source.len() * 2);
+    let mut endings = Vec::new();
+    let mut done = 0;
     while let Some(start) = source[done..].find('{').map(|distance| done + distance) {
         out.push_str(&source[done..start]);
         let line = || source[..start].matches('\n').count() + 1;
@@ -110,10 +112,13 @@ struct Tag<'a> {
 impl<'a> Tag<'a> {
     fn read(source: &'a str, end: &str) -> Result<Self, String> {
         let open = if source[2..].starts_with(['-', '+']) { 3 } else { 2 };
-        let (mut tokens, mut at, mut depth) = (Vec::new(), open, 0);
+        let mut tokens = Vec::new();
+        let mut at = open;
+        let mut depth = 0;
         loop {
             let start = at + source[at..].len() - source[at..].trim_start().len();
-            let (space, rest) = (&source[at..start], &source[start..]);
+            let space = &source[at..start];
+            let rest = &source[start..];
             let first = rest.chars().next().ok_or("a tag has no end")?;
             let signed = rest.starts_with(['-', '+']) && rest[1..].starts_with(end);
             if depth == 0 && (signed || rest.starts_with(end)) {
@@ -204,7 +209,8 @@ impl<'a> Tag<'a> {
 }
 
 fn begin_macro(tokens: &[Token], after: &str, endings: &mut Vec<String>) -> String {
-    let (body, special) = (after.split("endmacro").next().unwrap_or_default(), ["varargs", "kwargs"]);
+    let body = after.split("endmacro").next().unwrap_or_default();
+    let special = ["varargs", "kwargs"];
     let variadic =
         special.iter().any(|name| body.contains(name)) && !tokens.iter().any(|token| special.contains(&token.text));
     let (true, [_, name, .., last, _]) = (variadic, tokens) else {
@@ -287,7 +293,9 @@ const BEFORE_VALUES: [&str; 16] = [
 ];
 
 fn expression(tokens: &[Token]) -> String {
-    let (mut out, mut brackets, mut at) = (String::new(), Vec::new(), 0);
+    let mut out = String::new();
+    let mut brackets = Vec::new();
+    let mut at = 0;
     while let Some(token) = tokens.get(at) {
         let before = at.checked_sub(1).map(|before| &tokens[before]);
         let after_value = before.is_some_and(|before| match before.kind {
@@ -341,7 +349,8 @@ fn expression(tokens: &[Token]) -> String {
 /// If `tokens` begin with the rest of a slice, `a:b]`: its bounds as arguments, and its length.
 fn slice_bounds(tokens: &[Token]) -> Option<(String, usize)> {
     let end = position(tokens, "]")?;
-    let (mut rest, mut bounds) = (&tokens[..end], Vec::new());
+    let mut rest = &tokens[..end];
+    let mut bounds = Vec::new();
     while let Some(colon) = position(rest, ":") {
         bounds.push(&rest[..colon]);
         rest = &rest[colon + 1..];

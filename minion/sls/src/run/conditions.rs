@@ -25,7 +25,8 @@ pub fn functions_of(state: &State) -> Vec<String> {
 impl Visit<'_> {
     /// The comment of a state that is not to run. Salt asks all three conditions, and tells of each.
     pub(super) fn reason_to_skip(&mut self) -> Result<Option<String>, Halt> {
-        let (state, mut answers) = (self.state, Vec::new());
+        let state = self.state;
+        let mut answers = Vec::new();
         let excluded = state.list("cmd_opts_exclude");
         let options = COMMAND_OPTIONS.into_iter().filter(|name| !excluded.contains(&(*name).into()));
         let options: Map = options.filter_map(|name| Some((name.into(), to_json(state.chunk.get(name)?)))).collect();

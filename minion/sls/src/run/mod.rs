@@ -136,7 +136,8 @@ impl Run {
             }
             let step = self.low.steps.get(self.step)?;
             let started = *self.started.get_or_insert(now);
-            let (state, mut visit) = (self.low.states[step.state].clone(), Visit::new(self, step));
+            let state = self.low.states[step.state].clone();
+            let mut visit = Visit::new(self, step);
             let (report, ran) = match visit.perform() {
                 Ok(done) => done,
                 Err(call) => return Some(*call),

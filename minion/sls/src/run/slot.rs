@@ -44,7 +44,10 @@ pub(super) fn within(value: &mut Value) -> Vec<(Slot, &mut Value)> {
 fn parse(text: &str) -> Option<Slot> {
     let (function, rest) = text.strip_prefix("__slot__:salt:")?.split_once('(')?;
     let mut call = Invocation { function: function.trim().into(), ..Invocation::default() };
-    let (mut letters, mut name, mut word, mut depth) = (rest.chars(), None, String::new(), 0);
+    let mut letters = rest.chars();
+    let mut name = None;
+    let mut word = String::new();
+    let mut depth = 0;
     while depth >= 0 {
         match letters.next()? {
             quote @ ('\'' | '"') => word.extend(letters.by_ref().take_while(|letter| *letter != quote)),

@@ -80,7 +80,8 @@ impl<'a> Visit<'a> {
         let attempts = if retry.is_none() || self.test() { 1 } else { number("attempts", 2) };
         let until = setting("until").is_none_or(|until| until.is_true());
         let [interval, splay] = [number("interval", 30), number("splay", 0)].map(Duration::from_secs);
-        let (mut history, mut attempt) = (String::new(), 1);
+        let mut history = String::new();
+        let mut attempt = 1;
         loop {
             let report = match self.attempt(changed) {
                 Ok(report) => report,
@@ -90,7 +91,8 @@ impl<'a> Visit<'a> {
             if attempt >= attempts || report.result == Some(until) {
                 return Ok(StateResult { comment: history + &report.comment, ..report });
             }
-            let (result, comment) = (text(&data::Value::from(report.result)), report.comment);
+            let result = text(&data::Value::from(report.result));
+            let comment = report.comment;
             history += &format!(
                 "Attempt {attempt}: Returned a result of \"{result}\", with the following comment: \"{comment}\"\n"
             );
@@ -134,7 +136,9 @@ impl<'a> Visit<'a> {
                     .iter()
                     .map(|other| other.state.clone())
                     .collect();
-                let (state, test, changed) = (self.state.clone(), self.test(), changed.map(Vec::from));
+                let state = self.state.clone();
+                let test = self.test();
+                let changed = changed.map(Vec::from);
                 Err(Halt::Due(Call::State(StateCall { state, arguments, test, changed, required }).into()))
             }
         }

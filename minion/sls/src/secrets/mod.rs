@@ -91,7 +91,8 @@ impl Secrets {
 
     /// `text` with [`MASK`] in the place of each secret.
     pub fn mask(&self, text: &str) -> String {
-        let (mut masked, mut done) = (String::new(), 0);
+        let mut masked = String::new();
+        let mut done = 0;
         for found in self.find(text) {
             masked.extend([&text[done..found.start], MASK]);
             done = found.end;

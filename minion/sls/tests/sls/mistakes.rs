@@ -24,7 +24,8 @@ fn a_state_stands_where_it_was_written_whatever_was_rendered_above_it() {
 
 #[test]
 fn a_mistake_in_a_template_is_traced_through_includes_and_macros() {
-    let (a, lib) = (("a.sls", "\ninclude: [b]"), ("lib", "{% macro f() %}\n\n{{ pillar.port }}{% endmacro %}"));
+    let a = ("a.sls", "\ninclude: [b]");
+    let lib = ("lib", "{% macro f() %}\n\n{{ pillar.port }}{% endmacro %}");
     check(
         &[a, ("b.sls", "\n\n\n{% import 'map' as m %}"), ("map", "\n{{ nothing }}")],
         &["map:2: ", "nothing", "(from b.sls:4) (from a.sls:2)"],

@@ -29,7 +29,9 @@ pub(super) fn all(
     findings: &mut Findings,
 ) -> io::Result<usize> {
     let Some(first) = rendered.first() else { return Ok(0) };
-    let (files, mut salt, mut same) = (Side { subject, name: FILES, tree: &subject.files }, bridge(), 0);
+    let files = Side { subject, name: FILES, tree: &subject.files };
+    let mut salt = bridge();
+    let mut same = 0;
     // A Salt that does not start is no difference of the tree.
     salt.request(&first.minion, &Request::Reload, &files).map_err(io::Error::other)?;
     for Rendered { minion, sls } in rendered {
@@ -44,7 +46,8 @@ pub(super) fn all(
             findings.add(Unknown, FILES, &place, format!("the Salt of this machine lacks it too: {reason}"));
         }
     }
-    let (pillar, mut salt) = (Side { subject, name: PILLAR, tree: &subject.pillar }, bridge());
+    let pillar = Side { subject, name: PILLAR, tree: &subject.pillar };
+    let mut salt = bridge();
     for minion in subject.minions {
         for sls in sls_names(&subject.pillar)?.iter().map(String::as_str).chain(["top"]) {
             same += usize::from(pillar.compare(&mut salt, minion, sls, findings)?);

@@ -23,7 +23,8 @@ pub(super) struct Findings {
 
 impl Findings {
     pub(super) fn add(&mut self, kind: FindingKind, tree: &str, place: &Place, message: impl Into<String>) {
-        let (file, message) = (format!("{tree}{}", place.file), message.into());
+        let file = format!("{tree}{}", place.file);
+        let message = message.into();
         self.all.insert(Finding { kind, file, line: place.line, message });
     }
 
@@ -78,8 +79,8 @@ impl Findings {
         }
         let count = |kind| self.all.iter().filter(|found| found.kind == kind).count();
         let places = |count| if count == 1 { "1 place".into() } else { format!("{count} places") };
-        let (wrong, unknown) =
-            (count(FindingKind::Refused) + count(FindingKind::Mismatch), count(FindingKind::Unknown));
+        let wrong = count(FindingKind::Refused) + count(FindingKind::Mismatch);
+        let unknown = count(FindingKind::Unknown);
         let verdict = match (wrong, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
             (1.., ..) => format!("Do not switch yet: {} would not run as under Salt.", places(wrong)),
             (0, 1.., ..) => format!("Run shadow mode before you switch: {} could not be judged here.", places(unknown)),

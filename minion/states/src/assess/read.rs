@@ -78,7 +78,8 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
             findings.add(Differs, tree, &at(used.line), how);
         }
         for used in tag.uses().filter(|used| !host.has(used.name)) {
-            let (place, what) = (at(used.line), used.what());
+            let place = at(used.line);
+            let what = used.what();
             if needs_daemons(used.name) {
                 let kind = if findings.withdraw(tree, &place, &what) { Refused } else { Unreached };
                 findings.add(kind, tree, &place, format!("{what} needs Salt's own daemons"));

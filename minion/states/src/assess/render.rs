@@ -142,7 +142,8 @@ fn wanted(subject: &Subject<'_>, renderer: &Renderer, findings: &mut Findings) -
 }
 
 fn judge(subject: &Subject<'_>, renderer: &Renderer, state: &State, findings: &mut Findings) -> io::Result<()> {
-    let (errors, function) = ((subject.judge)(state), state.full_function());
+    let errors = (subject.judge)(state);
+    let function = state.full_function();
     errors.iter().for_each(|error| findings.error(Refused, FILES, error));
     for (_, how) in DIFFERENT.iter().filter(|(argument, _)| state.flag(argument) == Some(true)) {
         findings.add(Differs, FILES, &state.place, *how);

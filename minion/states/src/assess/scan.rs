@@ -16,7 +16,10 @@ pub(super) struct Use<'a> {
 }
 
 pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
-    let (mut tags, mut done, mut counted, mut line) = (Vec::new(), 0, 0, 1);
+    let mut tags = Vec::new();
+    let mut done = 0;
+    let mut counted = 0;
+    let mut line = 1;
     while let Some(start) = source[done..].find('{').map(|distance| done + distance) {
         done = start + 1;
         let closing = match source.get(start..start + 2) {
@@ -72,9 +75,12 @@ impl Use<'_> {
 pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
     let says_nothing = |text: &str| text.is_empty() || ["#", "{%", "{#"].iter().any(|start| text.starts_with(start));
     let mut lines = source.lines().zip(1..).filter(|(text, _)| !says_nothing(text.trim())).peekable();
-    let (mut found, mut below_id, mut level) = (Vec::new(), false, None);
+    let mut found = Vec::new();
+    let mut below_id = false;
+    let mut level = None;
     while let Some((text, line)) = lines.next() {
-        let (indentation, text) = (text.len() - text.trim_start().len(), text.trim());
+        let indentation = text.len() - text.trim_start().len();
+        let text = text.trim();
         if indentation == 0 {
             (below_id, level) = (text.ends_with(':') && text != "extend:", None);
         } else if below_id && *level.get_or_insert(indentation) == indentation {

@@ -27,7 +27,8 @@ impl<'a> FileTemplate<'a> {
         if !state.chunk.get("template").map_or(joins, |engine| engine.as_str() == Some("jinja")) {
             return Ok(Vec::new());
         }
-        let (urls, mut found) = (["source", "sources", "name"].map(|name| state.list(name)).concat(), Vec::new());
+        let urls = ["source", "sources", "name"].map(|name| state.list(name)).concat();
+        let mut found = Vec::new();
         for url in urls.iter().filter_map(|url| url.as_str()?.strip_prefix("salt://")) {
             let usual = argument("saltenv").or(argument("__env__")).unwrap_or(BASE);
             let (path, environment) = url.split_once("?saltenv=").unwrap_or((url, usual));
@@ -55,7 +56,8 @@ impl<'a> FileTemplate<'a> {
         is_built_in: &dyn Fn(&str) -> bool,
         seen: &mut BTreeSet<String>,
     ) -> io::Result<Vec<Error>> {
-        let (mut open, mut errors) = (vec![(self.path.clone(), self.source.clone())], Vec::new());
+        let mut open = vec![(self.path.clone(), self.source.clone())];
+        let mut errors = Vec::new();
         while let Some((file, source)) = open.pop() {
             for tag in scan::tags(&source) {
                 let foreign = tag.uses().filter(|used| !is_built_in(used.name));

@@ -74,12 +74,14 @@ impl Revision {
     /// Everything below a directory, sorted. The directories of one depth are fetched together.
     pub fn entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
         let Some(top) = self.entry(dir)?.filter(|entry| entry.kind == EntryKind::Directory) else { return Ok(None) };
-        let (mut entries, mut level) = (Vec::new(), vec![(String::new(), top)]);
+        let mut entries = Vec::new();
+        let mut level = vec![(String::new(), top)];
         while !level.is_empty() {
             self.fetch(level.iter().map(|(prefix, entry)| wanted(&format!("{dir}/{prefix}"), *entry)).collect())?;
             for (prefix, parent) in std::mem::take(&mut level) {
                 for (name, entry) in &self.dir(&format!("{dir}/{prefix}"), parent.id)?.entries {
-                    let (path, is_dir) = (format!("{prefix}{name}"), entry.kind == EntryKind::Directory);
+                    let path = format!("{prefix}{name}");
+                    let is_dir = entry.kind == EntryKind::Directory;
                     level.extend(is_dir.then(|| (format!("{path}/"), *entry)));
                     entries.push(TreeEntry { path, is_dir, link: None });
                 }

@@ -67,7 +67,8 @@ impl Transfer<'_> {
 
     /// Those of `wanted` that have at most `bytes_max`. The master is asked for the sizes of those that are not cached.
     pub(super) fn at_most(&self, wanted: Vec<Wanted>, bytes_max: u64) -> io::Result<Vec<Wanted>> {
-        let (mut small, mut unknown) = (Vec::new(), Vec::new());
+        let mut small = Vec::new();
+        let mut unknown = Vec::new();
         for object in wanted {
             match self.cache.path(object.id).metadata() {
                 Ok(cached) => small.extend((cached.len() <= bytes_max).then_some(object)),
@@ -145,8 +146,10 @@ impl Transfer<'_> {
 
 /// Sends `file` to a master, which keeps it under `path`. Gives that master's name.
 pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String> {
-    let (size, id) = (file.metadata()?.len(), id_of(file, ObjectKind::Blob)?);
-    let (mut offset, mut setbacks) = (0, 0);
+    let size = file.metadata()?.len();
+    let id = id_of(file, ObjectKind::Blob)?;
+    let mut offset = 0;
+    let mut setbacks = 0;
     while setbacks < SETBACKS_MAX {
         let mut body = vec![0; cast::saturating::<usize>(size - offset).min(FETCH_PART_BYTES_MAX)];
         file.read_exact_at(&mut body, offset)?;

@@ -58,7 +58,8 @@ impl Socket {
 
 impl Masters for Socket {
     fn request(&self, request: Request) -> Pending<'_, Response> {
-        let (is_repeatable, request) = (request.is_repeatable(), encode(&request));
+        let is_repeatable = request.is_repeatable();
+        let request = encode(&request);
         let mut sent = self.write(&request);
         Box::new(move || {
             let mut waited = Duration::ZERO;

@@ -30,9 +30,12 @@ impl Engine {
         observer: &mut Observer<'_>,
     ) -> (Returned, Run) {
         let [failhard, aggregates] = ["failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
-        let (total, clock) = (low.states().count(), &self.host.context.clock);
-        let (began, began_at) = (clock.monotonic(), self.sources.templates.now());
-        let (mut run, mut announced) = (Run::new(low, Options { test, failhard }), String::new());
+        let total = low.states().count();
+        let clock = &self.host.context.clock;
+        let began = clock.monotonic();
+        let began_at = self.sources.templates.now();
+        let mut run = Run::new(low, Options { test, failhard });
+        let mut announced = String::new();
         let mut aggregate = Aggregate::default();
         while let Some(call) = run.next(clock.monotonic().saturating_sub(began)).filter(|_| !self.host.is_stopped()) {
             self.note_for_salt(run.finished());

@@ -64,8 +64,11 @@ impl Objections {
 impl Engine {
     pub(super) fn check(&self, low: &Low) -> Result<(), Vec<Error>> {
         let unplaced = |failure: FunctionError| vec![Place::default().refuse(failure.to_string())];
-        let (own, has_bridge) = (self.sources.own_python().map_err(unplaced)?, self.sources.settings.salt.bridge);
-        let (mut errors, mut bridged, mut clean) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let own = self.sources.own_python().map_err(unplaced)?;
+        let has_bridge = self.sources.settings.salt.bridge;
+        let mut errors = Vec::new();
+        let mut bridged = Vec::new();
+        let mut clean = BTreeSet::new();
         for state in low.states() {
             let objections = self.objections(&own, state);
             bridged.extend((!objections.of_state.is_empty()).then_some(state));
@@ -75,7 +78,8 @@ impl Engine {
         }
         // No template names the grains of a tree's own Python, and each would take their absence for an answer.
         errors.extend(own.grains().map(|place| place.needs_bridge("a module of grains")));
-        let (needs_salt, mut seen) = (!errors.is_empty(), BTreeSet::new());
+        let needs_salt = !errors.is_empty();
+        let mut seen = BTreeSet::new();
         errors.retain(|error| !(has_bridge && error.needs_bridge()) && seen.insert(error.to_string()));
         match (errors.is_empty(), needs_salt) {
             (false, _) => Err(errors),
@@ -87,7 +91,9 @@ impl Engine {
     pub(super) fn objections(&self, own: &OwnPython, state: &State) -> Objections {
         let refuse = |cause: String| state.place.refuse(format!("state '{}': {cause}", state.id));
         let bridge = |what: String| state.place.needs_bridge(what);
-        let (name, mut found, mut run) = (state.full_function(), Objections::default(), Vec::new());
+        let name = state.full_function();
+        let mut found = Objections::default();
+        let mut run = Vec::new();
         let function = find_state(&name);
         match (function, own.states.get(&name)) {
             (_, Some(place)) => found.of_state.push(bridge(format!("the state function '{name}' of {place}"))),
@@ -134,7 +140,9 @@ impl Engine {
     /// What the state's templates would miss when it runs. Formulas have branches for other systems, so a template that names
     /// such a thing passes if a trial gets to its end. `clean` holds the imports that name none.
     fn check_templates(&self, own: &OwnPython, state: &State, clean: &mut BTreeSet<String>) -> Option<Vec<Error>> {
-        let (files, templates, mut errors) = (self.sources.files(), &self.sources.templates, Vec::new());
+        let files = self.sources.files();
+        let templates = &self.sources.templates;
+        let mut errors = Vec::new();
         for template in FileTemplate::of(&*files, state).ok()? {
             let suspects = template.suspects(&*files, &|name| self.runs_built_in(own, name), clean).ok()?;
             if suspects.is_empty() {

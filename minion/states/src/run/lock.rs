@@ -121,7 +121,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let draw =
             |last: u8| Ticket::draw(dir.path(), format!("2026010100000000000{last}").parse().unwrap()).unwrap();
-        let (later, earlier) = (draw(3), draw(2));
+        let later = draw(3);
+        let earlier = draw(2);
         File::create(later.path.with_file_name("20260101000000000001")).unwrap();
         assert!(earlier.is_first() && !later.is_first());
         drop(earlier);

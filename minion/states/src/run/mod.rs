@@ -61,7 +61,8 @@ pub async fn run(context: Context, settings: StateSettings, site: Site, call: In
         let outcome = modules::run(context, call).await;
         return KnownSecrets::load(&site.data_dir).masked(outcome);
     }
-    let (clock, function) = (context.clock.clone(), call.function.clone());
+    let clock = context.clock.clone();
+    let function = call.function.clone();
     let began = clock.monotonic();
     // The stopper stays in the channel, so it is dropped with this future.
     let (keep, _kept) = tokio::sync::mpsc::unbounded_channel();

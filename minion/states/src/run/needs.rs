@@ -44,7 +44,8 @@ pub(super) struct Needs<'a> {
 
 impl<'a> Needs<'a> {
     pub(super) fn of(host: &Host, remote: &'a Remote, state: &'a State) -> io::Result<Self> {
-        let (function, mut chunk) = (find_state(&state.full_function()), json_chunk(state));
+        let function = find_state(&state.full_function());
+        let mut chunk = json_chunk(state);
         let args = match function.and_then(|function| function.bind(&arguments_for(function, chunk.clone())).ok()) {
             Some(args) => args,
             None => Args::bind(ANYTHING, &[], &chunk).map_err(io::Error::other)?,
@@ -184,7 +185,8 @@ fn not_found(url: &str, file: &TreeFile) -> String {
 
 /// All texts and keys in `values`, at any depth.
 fn texts_in<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<&'v str> {
-    let (mut texts, mut open) = (Vec::new(), Vec::from_iter(values));
+    let mut texts = Vec::new();
+    let mut open = Vec::from_iter(values);
     while let Some(value) = open.pop() {
         match value {
             Value::String(text) => texts.push(text.as_str()),

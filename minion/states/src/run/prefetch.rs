@@ -60,7 +60,9 @@ impl Engine {
 
     /// What is bound to fail for want of something from the masters.
     fn try_states(&self, remote: &Remote, all: &[Needs<'_>]) -> Vec<Error> {
-        let (mut errors, mut pillar_holds, mut inputs_hold) = (Vec::new(), true, true);
+        let mut errors = Vec::new();
+        let mut pillar_holds = true;
+        let mut inputs_hold = true;
         for needs in all {
             let refuse = |cause: String| needs.state.place.refuse(format!("state '{}': {cause}", needs.state.id));
             let mut faults = needs.missing.clone();

@@ -78,7 +78,8 @@ fn difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
     if theirs != own {
         return Some(format!("Salt {theirs}, Saltern {own}"));
     }
-    let (salt, ours) = (&salt?["changes"], &ours?["changes"]);
+    let salt = &salt?["changes"];
+    let ours = &ours?["changes"];
     let mut differing: Vec<String> = differing_aspects(salt, ours).map(String::from).collect();
     // `file.recurse` and `file.directory` have changes for each path.
     let paths: BTreeSet<&String> = [salt, ours].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();

@@ -159,7 +159,8 @@ impl Cluster {
 
     /// Starts a master with a certificate of another CA.
     pub async fn master_certified_by(&self, id: u64, ca: &Identity) -> Master {
-        let (identity, master) = (identity_of(id), MasterId(id));
+        let identity = identity_of(id);
+        let master = MasterId(id);
         let public_key = identity.public_key();
         let certificate = Certificate { cluster: CLUSTER, master, name: host(id), public_key, generation: 1 };
         let credentials = MasterCredentials {
@@ -187,7 +188,9 @@ impl Cluster {
             grant_address,
             id: master,
         };
-        let (inner, says, ends) = (token.clone(), say.clone(), token.clone());
+        let inner = token.clone();
+        let says = say.clone();
+        let ends = token.clone();
         tokio::spawn(async move {
             let serve = async {
                 while let Ok(link) = listener.accept().await {
@@ -296,7 +299,9 @@ fn signed_master_list(
     wiring: &Wiring,
 ) -> Signed<MasterList> {
     let record = |id: &u64| {
-        let (master, name, public_key) = (MasterId(*id), host(*id), identity_of(*id).public_key());
+        let master = MasterId(*id);
+        let name = host(*id);
+        let public_key = identity_of(*id).public_key();
         let certificate = Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
         let (session, fanout) = wiring.addresses(*id);
         let other = |port| Address::new(host(*id), port);

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 
 #[test]
 fn the_recorded_answers_of_salt_are_ours() {
-    let (root, mut differing, mut counts) = (reference("cases"), BTreeMap::new(), (0, 0));
+    let root = reference("cases");
+    let mut differing = BTreeMap::new();
+    let mut counts = (0, 0);
     for path in children(&root).iter().flat_map(|group| children(group)) {
         let name = path.strip_prefix(&root).expect("below").with_extension("").display().to_string();
         let (question, salt) = parse(&fs::read_to_string(&path).expect("a case"));
@@ -47,7 +49,9 @@ fn known(file: &str) -> BTreeSet<String> {
 
 /// The question and Salt's answer; README.md of the cases describes the sections.
 fn parse(case: &str) -> (Value, Value) {
-    let (mut question, mut answer, mut items) = (Value::Null, Value::Null, Vec::new());
+    let mut question = Value::Null;
+    let mut answer = Value::Null;
+    let mut items = Vec::new();
     let json = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
     for section in case.strip_suffix('\n').unwrap_or(case).split("\n@@ ").skip(1) {
         let (head, body) =

@@ -229,7 +229,8 @@ fn mistakes_are_named_with_their_remedy() {
 #[test]
 fn a_second_run_is_refused_or_waits() {
     let site = Site::new(&[("salt/gated.sls", GATED), ("salt/next.sls", "echo next >> TMP/log: cmd.run")]);
-    let (first, queued) = (site.start_gated(), site.start("state.apply next queue=True"));
+    let first = site.start_gated();
+    let queued = site.start("state.apply next queue=True");
     let holder = format!("is running as PID {}, at state 2 of 3: cmd.run 'second'", first.id());
     assert!(site.call("state.running")[0].to_string().contains(&holder));
     site.refuses("state.apply next", 1, &[&holder, "pass queue=True to wait for it"]);

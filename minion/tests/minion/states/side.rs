@@ -104,7 +104,8 @@ impl Side {
     }
 
     fn answer(&self) -> Answer {
-        let (question, engine) = (&self.question, self.engine());
+        let question = &self.question;
+        let engine = self.engine();
         let renderer = engine.renderer().map_err(said)?;
         let each = |asked: &str, answered: &str, one: &dyn Fn(&Value) -> Answer| {
             Ok(
@@ -124,7 +125,8 @@ impl Side {
                 Ok(renderer.text(BASE, &source, &from_json(&question["context"], false)).map_err(said)?.into())
             }),
             "template" => each("sources", "texts", &|item| {
-                let (path, name) = (text(item), question["name"].as_str().unwrap_or("/etc/example"));
+                let path = text(item);
+                let name = question["name"].as_str().unwrap_or("/etc/example");
                 let source = renderer.tree().read(BASE, path).map_err(said)?.ok_or("no such file")?;
                 let own = json!({"name": name, "source": format!("salt://{path}"), "user": null, "group": null, "mode": null});
                 let names = from_json(&joined(&[&own, &question["defaults"], &question["context"]]).into(), false);

@@ -120,7 +120,9 @@ async fn read(
 
 /// Reads everything and holds it against the head of the first page: what is added meanwhile is not looked at.
 async fn verify(session: &mut Session) -> Result<u8, CliError> {
-    let (mut chain, mut after, mut read) = (Chain::default(), 0, 0_u64);
+    let mut chain = Chain::default();
+    let mut after = 0;
+    let mut read = 0_u64;
     let mut head: Option<AuditHead> = None;
     let verdict = loop {
         let number = after.to_string();
@@ -176,7 +178,8 @@ impl Page for Entries {
     fn table(&self) -> Table {
         let mut table = Table::new(&["NUMBER", "TIME", "ACTOR", "ROLE", "ACTION", "TARGET", "OUTCOME"]);
         for AuditEntry { number, time, actor, role, action, target, outcome, .. } in &self.0 {
-            let (number, role) = (number.to_string(), role.to_string());
+            let number = number.to_string();
+            let role = role.to_string();
             table.row([number, time.to_string(), actor.clone(), role, action.clone(), target.clone(), outcome.clone()]);
         }
         table

@@ -61,7 +61,8 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
     match command {
         EnrolmentCommand::Token { minions, uses, ttl } => {
             let token = Secret::from_random(session.client.draw());
-            let (keys, ttl_ms) = (vec![token.public_key()], Some(cast::millis(ttl)));
+            let keys = vec![token.public_key()];
+            let ttl_ms = Some(cast::millis(ttl));
             let request = EnrolmentRequest { keys, grain: None, minions, uses: Some(uses), ttl_ms };
             session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
             session.screen.show(&Token(token))?;

@@ -69,7 +69,8 @@ struct Watch {
 
 impl Watch {
     async fn run(&mut self, session: &mut Session) -> Result<u8, CliError> {
-        let (mut failed, mut gaps) = (0, 0);
+        let mut failed = 0;
+        let mut gaps = 0;
         let mut opened = false;
         loop {
             let broken = match session.client.events("/v1/events", "", self.from.clone()).await {

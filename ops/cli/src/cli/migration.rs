@@ -225,8 +225,10 @@ impl Cases {
         let xml = |text: &str| text.lines().map(|line| escape_xml(&clean(line))).collect::<Vec<_>>().join("&#10;");
         let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n");
         for cases in self.0.chunk_by(|a, b| a.file == b.file) {
-            let (file, tests, failures, skipped) =
-                (xml(&cases[0].file), cases.len(), count(cases, Some(false)), count(cases, None));
+            let file = xml(&cases[0].file);
+            let tests = cases.len();
+            let failures = count(cases, Some(false));
+            let skipped = count(cases, None);
             text += &format!(
                 "  <testsuite name=\"{file}\" tests=\"{tests}\" failures=\"{failures}\" skipped=\"{skipped}\">\n"
             );

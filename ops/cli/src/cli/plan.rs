@@ -126,7 +126,9 @@ impl ApplyArguments {
 }
 
 fn submission(target: Target, function: &str, words: Vec<String>) -> Submit {
-    let (function, arguments, keywords) = (function.into(), Vec::new(), Map::new());
+    let function = function.into();
+    let arguments = Vec::new();
+    let keywords = Map::new();
     Submit { target, function, arguments, keywords, raw_arguments: words, ttl_ms: None, batch: None, subset: None }
 }
 

@@ -101,7 +101,8 @@ pub async fn run(
                 screen.show(&Inspected { file, verified })?;
                 return Ok(0);
             }
-            let (bytes, sections) = (verified.bytes, verified.sections);
+            let bytes = verified.bytes;
+            let sections = verified.sections;
             let by = &verified.written_by;
             screen.data(&format!(
                 "{} is whole: {sections} sections with {bytes} bytes, sealed by {by}\n",
@@ -173,7 +174,8 @@ fn read(file: &Path) -> Result<Verified, CliError> {
     let failed = |cause: String| CliError::Input { path: file.into(), cause };
     let wrong = |error: ArchiveError| CliError::Archive { path: file.into(), error };
     let mut open = File::open(file).map_err(|error| failed(error.to_string()))?;
-    let (mut reader, mut piece) = (Reader::new(), vec![0; READ_BYTES]);
+    let mut reader = Reader::new();
+    let mut piece = vec![0; READ_BYTES];
     loop {
         let len = open.read(&mut piece).map_err(|error| failed(error.to_string()))?;
         if len == 0 {

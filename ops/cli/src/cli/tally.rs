@@ -171,7 +171,8 @@ impl Tally {
     /// Salt's `--summary`.
     pub fn summary(&self) -> String {
         let rule = "-".repeat(43);
-        let (targeted, returned) = (self.targeted.len(), self.returns.len());
+        let targeted = self.targeted.len();
+        let returned = self.returns.len();
         format!(
             "\n\n{rule}\nSummary\n{rule}\n# of minions targeted: {targeted}\n# of minions returned: {returned}\n\
              # of minions that did not return: {}\n# of minions with errors: {}\n{rule}\n",
@@ -237,7 +238,8 @@ mod tests {
     }
 
     fn view(value: Value, retcode: i32) -> ReturnView {
-        let (success, state) = (retcode == 0, if retcode == 0 { Progress::Returned } else { Progress::Failed });
+        let success = retcode == 0;
+        let state = if retcode == 0 { Progress::Returned } else { Progress::Failed };
         ReturnView { value, retcode, success, state, master: "m1".into(), duration_ms: 3 }
     }
 

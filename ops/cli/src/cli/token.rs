@@ -66,7 +66,8 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             let body = TokenRequest { name, role, functions, calls, targets, push, ttl_ms: cast::millis(ttl), client_token: brought };
             let answer = session.client.post("/v1/tokens", &body).await?;
             let made: NewToken = session.fresh(answer)?;
-            let (name, expires) = (made.record.name.clone(), made.record.expires);
+            let name = made.record.name.clone();
+            let expires = made.record.expires;
             session.screen.show(&Made(NewToken { token: Some(token.text()), ..made }))?;
             if session.screen.format() == Format::Nested {
                 session.screen.note(&format!(
@@ -145,7 +146,8 @@ impl Page for Tokens {
     fn table(&self) -> Table {
         let mut table = Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "MADE BY"]);
         for TokenRecord { id, name, grant, created_by, expires, created: _ } in &self.0 {
-            let (functions, targets) = (rights(grant), grant.targets.join(","));
+            let functions = rights(grant);
+            let targets = grant.targets.join(",");
             let role = grant.role.to_string();
             table.row([
                 name.clone(),
@@ -176,7 +178,8 @@ impl Page for Who {
         let mut table = Table::new(&["NAME", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES"]);
         let WhoAmI { name, grant, token: _, expires } = &self.0;
         let expires = expires.map(|expires| expires.to_string()).unwrap_or_default();
-        let (functions, targets) = (rights(grant), grant.targets.join(","));
+        let functions = rights(grant);
+        let targets = grant.targets.join(",");
         table.row([name.clone(), grant.role.to_string(), functions, targets, expires]);
         table
     }

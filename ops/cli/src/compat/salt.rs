@@ -307,7 +307,8 @@ fn show_return(minion: &MinionId, arguments: &Arguments, tally: &Tally, session:
 
 /// What comes when the waiting is over; the exit code.
 fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result<u8, CliError> {
-    let (paper, missing) = (arguments.paper(), tally.missing());
+    let paper = arguments.paper();
+    let missing = tally.missing();
     if arguments.at_end {
         session.screen.data(&paper.together(tally))?;
     } else {

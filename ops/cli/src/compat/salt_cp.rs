@@ -153,7 +153,8 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     ];
     let kind = kinds.into_iter().find_map(|(chosen, kind)| chosen.then_some(kind)).unwrap_or(TargetKind::Glob);
     let mut target = Target { kind, expression: arguments.expression.clone() };
-    let (mut results, mut code) = (BTreeMap::<MinionId, Value>::new(), 0);
+    let mut results = BTreeMap::<MinionId, Value>::new();
+    let mut code = 0;
     for keywords in Parts::of(&arguments)?.keywords {
         let tally = match send(&target, &keywords, arguments.timeout, session).await? {
             Ok(tally) => tally,

@@ -208,7 +208,9 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
     let wanted = |key: &&KeyView| glob.as_ref().is_none_or(|glob| glob.matches(key.minion.as_str()));
     let only = arguments.list.filter(|listing| *listing != Listing::All);
     let sections = SECTIONS.iter().filter(|section| only.is_none_or(|only| only == section.listing));
-    let (mut text, mut document, mut found) = (String::new(), Map::new(), false);
+    let mut text = String::new();
+    let mut document = Map::new();
+    let mut found = false;
     for section in sections {
         let mine: Vec<&KeyView> = keys.iter().filter(|key| key.state == section.state).filter(wanted).collect();
         found |= !mine.is_empty();
@@ -280,7 +282,8 @@ async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &m
     if !arguments.yes {
         session.confirm(&format!("{} keys would be {}.", taken.len(), verb.done()))?;
     }
-    let (mut code, mut decided) = (0, Vec::new());
+    let mut code = 0;
+    let mut decided = Vec::new();
     for key in taken {
         if verb == Verb::Accept && keys.iter().filter(|other| other.minion == key.minion).count() > 1 {
             let id = &key.minion;

@@ -108,7 +108,8 @@ impl Terminal {
 /// Shows what a command prints, which has to end with `code`. Gives its last word: the id of a plan, if it made one.
 async fn show(command: Child, code: i32, voice: &mut Voice) -> anyhow::Result<String> {
     let output = command.wait_with_output().await?;
-    let (data, notes) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let data = String::from_utf8_lossy(&output.stdout);
+    let notes = String::from_utf8_lossy(&output.stderr);
     // The notes before the last one tell of progress, which is over.
     data.lines().chain(notes.lines().last()).for_each(|line| voice.say(line));
     ensure!(output.status.code() == Some(code), "the command ended with {}: {notes}", output.status);

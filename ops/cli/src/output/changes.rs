@@ -57,8 +57,8 @@ fn entry(Change { state, minions }: &Change) -> String {
         (false, true) => WARN,
         (false, false) => TEXT,
     };
-    let (label, what) =
-        (paint(style, state.label()), paint(HEAD, &clean(&format!("{} {}", state.function, state.name))));
+    let label = paint(style, state.label());
+    let what = paint(HEAD, &clean(&format!("{} {}", state.function, state.name)));
     let details: String = state.details(usize::MAX).iter().map(|line| detail(line)).collect();
     format!("{label}: {what} ({})\n  on {}\n{details}", clean(&state.source), names(minions))
 }

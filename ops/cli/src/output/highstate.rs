@@ -145,7 +145,8 @@ impl Highstate {
         let details: Vec<String> =
             details.iter().filter(|(_, count)| *count > 0).map(|(word, count)| format!("{word}={count}")).collect();
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
-        let (rule, of_failed) = ("-".repeat(width), if failed > 0 { BAD } else { KEY });
+        let rule = "-".repeat(width);
+        let of_failed = if failed > 0 { BAD } else { KEY };
         let mut out = lines(KEY, &format!("\nSummary for {minion}\n{rule}"));
         out += &lines(TEXT, &(row("Succeeded", (good + pending).to_string()) + &details));
         out += &lines(of_failed, &row("Failed", failed.to_string()));
@@ -158,7 +159,8 @@ impl Highstate {
             out += &lines(BAD, &row("Warnings", warnings.to_string()));
         }
         let ms: f64 = states.iter().filter_map(|state| state.data["duration"].as_f64()).sum();
-        let (total, (time, unit)) = (states.len(), if ms > 999.0 { (ms / 1000.0, "s") } else { (ms, "ms") });
+        let total = states.len();
+        let (time, unit) = if ms > 999.0 { (ms / 1000.0, "s") } else { (ms, "ms") };
         out + &lines(
             KEY,
             &format!(
@@ -204,7 +206,8 @@ impl<'a> State<'a> {
     }
 
     fn terse(&self, name: &str) -> String {
-        let (function, (verdict, style)) = (&self.function, self.verdict());
+        let function = &self.function;
+        let (verdict, style) = self.verdict();
         let [started, ms] = ["start_time", "duration"].map(|key| plain(&self.data[key]));
         lines(
             style,

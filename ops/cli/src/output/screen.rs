@@ -29,7 +29,8 @@ impl Screen {
             ColorWhen::Always => anstream::ColorChoice::AlwaysAnsi,
             ColorWhen::Never => anstream::ColorChoice::Never,
         };
-        let (out, err) = (io::stdout(), io::stderr());
+        let out = io::stdout();
+        let err = io::stderr();
         let shows = |found: anstream::ColorChoice| when == ColorWhen::Always || found != anstream::ColorChoice::Never;
         let color_out = shows(anstream::AutoStream::new(&mut out.lock(), choice).current_choice());
         let color_err = shows(anstream::AutoStream::new(&mut err.lock(), choice).current_choice());

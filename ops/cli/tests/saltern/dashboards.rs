@@ -52,7 +52,8 @@ fn unknown(text: &str, metrics: &BTreeSet<String>, records: &BTreeSet<String>) -
 
 #[test]
 fn dashboards_and_rules_name_only_what_there_is() {
-    let (metrics, records) = (metrics(), records());
+    let metrics = metrics();
+    let records = records();
     assert!(metrics.len() > 50 && records.len() > 5, "{metrics:?} {records:?}");
     for path in
         ["grafana/saltern.json", "prometheus/alerts.yaml", "prometheus/recording.yaml", "prometheus/rules_test.yaml"]
@@ -76,7 +77,8 @@ fn the_dashboard_is_whole() {
         let targets = panel["targets"].as_array().expect("targets");
         assert!(targets.iter().all(|target| target["expr"].as_str().is_some_and(|text| !text.is_empty())), "{title}");
         let place = &panel["gridPos"];
-        let (x, w) = (place["x"].as_u64(), place["w"].as_u64());
+        let x = place["x"].as_u64();
+        let w = place["w"].as_u64();
         assert!(x.zip(w).is_some_and(|(x, w)| x + w <= 24), "{title} stands outside of the dashboard");
     }
     assert!(panels.len() > 10);

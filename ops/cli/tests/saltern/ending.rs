@@ -116,7 +116,8 @@ async fn half_an_archive_is_taken_away() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = Master::start(dir.path(), "m1", |_| Reply::Events(Vec::new(), Then::Silence));
     let server = format!("unix://{}", master.path.display());
-    let (file, part) = (dir.path().join("saved"), dir.path().join("saved.part"));
+    let file = dir.path().join("saved");
+    let part = dir.path().join("saved.part");
     let child =
         start(Path::new(env!("CARGO_BIN_EXE_saltern")), &server, &["snapshot", "save", &file.display().to_string()]);
     let begun = async {

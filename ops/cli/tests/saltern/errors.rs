@@ -11,7 +11,8 @@ async fn files_that_are_there_already_are_not_written_over() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("there");
     std::fs::write(&file, "kept").expect("written");
-    let (path, master) = (file.display().to_string(), Master::start(dir.path(), "m1", |_| answer(json!({}))));
+    let path = file.display().to_string();
+    let master = Master::start(dir.path(), "m1", |_| answer(json!({})));
     let server = master.server();
     for (words, part) in [
         (vec!["snapshot", "save", &path], "exists: choose another name, or add --force"),

@@ -264,7 +264,8 @@ async fn transcript(dir: &Path, server: &Path, words: &[String]) -> String {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let output = tokio::time::timeout(std::time::Duration::from_secs(120), command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("{words:?} did not end")).expect("it starts");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     format!("{out}{err}[rc={}]\n", output.status.code().expect("it was not killed"))
 }
 

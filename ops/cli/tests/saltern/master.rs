@@ -110,7 +110,8 @@ impl Play {
     async fn answer(self, request: Request<Incoming>) -> Result<Response<UnsyncBoxBody<Bytes, io::Error>>, io::Error> {
         let header = |name: &str| request.headers().get(name).map(|value| value.to_str().expect("text").to_owned());
         let line = format!("{} {}", request.method(), request.uri());
-        let (named, bearer) = (header("saltern-request"), header("authorization"));
+        let named = header("saltern-request");
+        let bearer = header("authorization");
         let body = request.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
         let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).expect("JSON") };
         let asked = Asked { line, request: named, bearer, body };

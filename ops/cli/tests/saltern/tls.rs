@@ -81,7 +81,8 @@ async fn the_pinned_ca_is_believed_under_any_name_and_gets_a_proof_instead_of_th
 
 #[tokio::test]
 async fn another_ca_is_refused_before_anything_is_said() {
-    let (ca, other) = (Ca::new(), Ca::new());
+    let ca = Ca::new();
+    let other = Ca::new();
     let master = https(&other, "master-1.cluster.saltern").await;
     let pin = format!("--ca-fingerprint={}", ca.fingerprint());
     saltern_with(&[("SALTERN_TOKEN", "secret")], &[&master.url, &pin, "key", "list"])

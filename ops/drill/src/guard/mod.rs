@@ -247,7 +247,8 @@ impl Guard {
         }
         let since = *self.failing_since.get_or_insert(now_ms);
         if now_ms.saturating_sub(since) >= window_ms {
-            let (seconds, most) = (self.limits.error_s, self.limits.error_percent);
+            let seconds = self.limits.error_s;
+            let most = self.limits.error_percent;
             self.stop(Reason::Errors { percent, seconds, most });
         }
     }
@@ -264,7 +265,8 @@ impl Guard {
             .filter(|(name, seen)| !seen.reachable || gone.contains(*name))
             .map(|(name, _)| (*name).clone())
             .collect();
-        let (all, majority) = (voters.len(), voters.len() / 2 + 1);
+        let all = voters.len();
+        let majority = voters.len() / 2 + 1;
         // What the drill took away was planned for. What fails beside it is what this looks for.
         let unplanned = missing.iter().any(|name| !gone.contains(name));
         let healthy = all - missing.len();

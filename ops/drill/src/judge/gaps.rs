@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest time between two acknowledgements that is not over before `strike`, over all masters and for each.
 pub(super) fn write_gaps(notes: &[Note], strike: u64, end: u64) -> (u64, BTreeMap<String, u64>) {
-    let (mut all, mut each): (Vec<u64>, BTreeMap<String, Vec<u64>>) = (Vec::new(), BTreeMap::new());
+    let mut all: Vec<u64> = Vec::new();
+    let mut each: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for note in notes {
         if let Note::Write { master, ended_ms, end, .. } = note {
             let times = each.entry(master.clone()).or_default();
@@ -62,7 +63,8 @@ pub(super) fn minion_gaps(
         }
         with
     };
-    let (before, after) = (whereabouts(strike), whereabouts(end));
+    let before = whereabouts(strike);
+    let after = whereabouts(end);
     let orphans = before.iter().filter(|(minion, masters)| {
         !masters.is_empty() && masters.iter().all(|master| struck.contains(*master)) && !is_revoked(minion)
     });
@@ -71,7 +73,8 @@ pub(super) fn minion_gaps(
         *to_ms
     });
     let over = over.max().unwrap_or(strike);
-    let (mut gaps, mut missing) = (Vec::new(), Vec::new());
+    let mut gaps = Vec::new();
+    let mut missing = Vec::new();
     for (minion, _) in orphans {
         let back = moves.iter().find(|(at, other, _, attached)| *at > strike && other == minion && *attached);
         match back {

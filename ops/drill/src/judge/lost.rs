@@ -52,7 +52,8 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
     // Entries rise in real time: a write that began after another was acknowledged has a later one.
     let mut by_begin = acked.clone();
     by_begin.sort_unstable_by_key(|write| write.began);
-    let (mut place, mut newest): (usize, Option<Acked>) = (0, None);
+    let mut place: usize = 0;
+    let mut newest: Option<Acked> = None;
     for write in &by_begin {
         while let Some(before) = acked.get(place).filter(|before| before.ended < write.began) {
             newest = Some(newest.filter(|newest| newest.entry >= before.entry).unwrap_or(*before));
@@ -87,7 +88,8 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
         })
         .collect();
     reads.sort_unstable();
-    let (mut place, mut newest): (usize, Option<Acked>) = (0, None);
+    let mut place: usize = 0;
+    let mut newest: Option<Acked> = None;
     for (began, value, master) in reads {
         while let Some(before) = acked.get(place).filter(|before| before.ended < began) {
             newest = Some(newest.filter(|newest| newest.began >= before.began).unwrap_or(*before));
@@ -156,7 +158,8 @@ pub(super) fn lost_jobs(
         for minion in targeted {
             let returned =
                 told.iter().filter(|(_, known, ..)| *known).filter(|(_, _, returned, _)| returned.contains(minion));
-            let (all, with) = (told.iter().filter(|(_, known, ..)| *known).count(), returned.count());
+            let all = told.iter().filter(|(_, known, ..)| *known).count();
+            let with = returned.count();
             if all > 0 && with == all {
                 counts.returned += 1;
                 if *kind == JobKind::Mark && has_notes.contains(minion.as_str()) && !ran.contains_key(&(minion, jid)) {

@@ -152,10 +152,13 @@ pub fn judge(objectives: &Objectives, notes: &[Note], struck: &BTreeSet<String>,
             (*phase == wanted).then_some(*at_ms)
         })
     };
-    let (strike_ms, end_ms) = (begin_of(Phase::Injection), begin_of(Phase::Tally));
+    let strike_ms = begin_of(Phase::Injection);
+    let end_ms = begin_of(Phase::Tally);
     let strike = strike_ms.unwrap_or(0);
     let end = end_ms.unwrap_or_else(|| notes.iter().map(end_of).max().unwrap_or(0));
-    let (mut lost, mut duplicated, mut unknown) = (Examples::default(), Examples::default(), Vec::new());
+    let mut lost = Examples::default();
+    let mut duplicated = Examples::default();
+    let mut unknown = Vec::new();
     lost_writes(notes, &mut lost);
     let mut counts = lost_jobs(notes, &mut lost, &mut duplicated, &mut unknown);
     count(notes, &mut counts);
@@ -255,7 +258,8 @@ fn end_of(note: &Note) -> u64 {
 
 /// How long a revoked key was served, and what a minion did that may do nothing.
 fn revoked(notes: &[Note]) -> (Option<u64>, Vec<String>) {
-    let (mut longest, mut broken) = (None, Vec::new());
+    let mut longest = None;
+    let mut broken = Vec::new();
     for note in notes {
         let Note::Revoked { at_ms, minion, until_ms } = note else { continue };
         let until = until_ms.unwrap_or(u64::MAX);
@@ -282,7 +286,8 @@ fn revoked(notes: &[Note]) -> (Option<u64>, Vec<String>) {
 
 /// Other things that must not be.
 fn differences(notes: &[Note]) -> Vec<String> {
-    let (mut found, mut hashes): (Vec<String>, BTreeMap<u64, (&str, &str)>) = (Vec::new(), BTreeMap::new());
+    let mut found: Vec<String> = Vec::new();
+    let mut hashes: BTreeMap<u64, (&str, &str)> = BTreeMap::new();
     for note in notes {
         if let Note::Hash { master, entry, hash, .. } = note {
             let (other, known) = *hashes.entry(*entry).or_insert((master, hash));

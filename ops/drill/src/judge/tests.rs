@@ -7,7 +7,8 @@ const STRIKE: u64 = 5_000;
 const OVER: u64 = 60_000;
 
 fn write(master: &str, began: u64, took: u64, value: u64, entry: u64) -> Note {
-    let (began_ms, ended_ms) = (began, began + took);
+    let began_ms = began;
+    let ended_ms = began + took;
     Note::Write { master: master.into(), began_ms, ended_ms, value, end: End::Done, entry: Some(entry) }
 }
 

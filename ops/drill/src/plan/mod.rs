@@ -161,10 +161,12 @@ impl Floor {
 /// Works a scenario out for a cluster.
 pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
     let mut refused = preconditions(scenario, scene);
-    let (mut steps, mut cursor_ms) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut cursor_ms = 0;
     // What is away when, for the time line.
     let mut away: Vec<(u64, u64, String)> = Vec::new();
-    let (mut orphaning, mut disks) = (BTreeSet::new(), BTreeSet::new());
+    let mut orphaning = BTreeSet::new();
+    let mut disks = BTreeSet::new();
     for (place, action) in scenario.actions.iter().enumerate() {
         let masters = match resolve(action, scene) {
             Ok(masters) => masters,
@@ -223,7 +225,8 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
 }
 
 fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
-    let (wanted, mut refused) = (&scenario.preconditions, Vec::new());
+    let wanted = &scenario.preconditions;
+    let mut refused = Vec::new();
     if !scene.allowed {
         refused.push("this cluster allows no drills: `saltern config set drills_allowed true`".into());
     }
@@ -340,7 +343,8 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
         ActionKind::Disk => action.level.map(|level| each(Fault::Disk { level })).unwrap_or_default(),
         ActionKind::Clock => each(Fault::Clock { offset_ms: action.offset_ms.unwrap_or(0) }),
         ActionKind::Cut => {
-            let (direction, minions) = (action.direction.unwrap_or_default(), action.minions.unwrap_or(false));
+            let direction = action.direction.unwrap_or_default();
+            let minions = action.minions.unwrap_or(false);
             match action.held_by.unwrap_or_default() {
                 Holder::Target => each(Fault::Cut { peers: others(masters), direction, minions }),
                 Holder::Others => {

@@ -9,10 +9,13 @@ use std::fmt::Write as _;
 pub fn text(report: &Report) -> String {
     let findings = &report.findings;
     let mut cases = String::new();
-    let (mut failures, mut skipped, mut tests) = (0, 0, 0);
+    let mut failures = 0;
+    let mut skipped = 0;
+    let mut tests = 0;
     let mut case = |name: &str, met: Option<bool>, words: &str| {
         tests += 1;
-        let (name, words) = (escape_xml(name), escape_xml(words));
+        let name = escape_xml(name);
+        let words = escape_xml(words);
         let class = escape_xml(&report.scenario.id);
         let body = match met {
             Some(true) => String::new(),
@@ -43,7 +46,8 @@ pub fn text(report: &Report) -> String {
         (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => case("came to its end", Some(true), ""),
     }
     let seconds = report.took_ms as f64 / 1_000.0;
-    let (name, started) = (escape_xml(&report.scenario.title), escape_xml(&report.started));
+    let name = escape_xml(&report.scenario.title);
+    let started = escape_xml(&report.started);
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n  <testsuite name=\"{name}\" tests=\"{tests}\" \
          failures=\"{failures}\" errors=\"0\" skipped=\"{skipped}\" time=\"{seconds:.3}\" timestamp=\"{started}\">\n{cases}  \

@@ -45,7 +45,8 @@ pub fn of(notes: &[Note]) -> Series {
     };
     for note in notes {
         if let Note::Status { at_ms, members, quorum: true, .. } = note {
-            let (step, lag) = (series.step_at(*at_ms), members.values().filter_map(|seen| seen.lag).max());
+            let step = series.step_at(*at_ms);
+            let lag = members.values().filter_map(|seen| seen.lag).max();
             series.moments[step].lag = series.moments[step].lag.max(lag);
         }
     }
@@ -93,7 +94,8 @@ fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
         })
         .collect();
     seen.sort_unstable();
-    let (mut bands, mut newest): (Vec<Band>, u64) = (Vec::new(), 0);
+    let mut bands: Vec<Band> = Vec::new();
+    let mut newest: u64 = 0;
     for (at, term, leader) in seen.into_iter() {
         if term < newest {
             continue;
@@ -122,7 +124,8 @@ fn minions(notes: &[Note]) -> Vec<(u64, u64)> {
         })
         .collect();
     moves.sort_by_key(|(at, ..)| *at);
-    let (mut with, mut counts): (BTreeMap<&str, BTreeSet<&str>>, Vec<(u64, u64)>) = (BTreeMap::new(), Vec::new());
+    let mut with: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let mut counts: Vec<(u64, u64)> = Vec::new();
     for (at, minion, master, attached) in moves {
         let masters = with.entry(minion).or_default();
         if attached {

@@ -25,7 +25,9 @@ fn notes() -> Vec<Note> {
         Note::Phase { at_ms: 10_000, phase: Phase::Tally },
     ];
     for (place, at) in (0..1_950).step_by(100).chain((2_800..10_000).step_by(100)).enumerate() {
-        let (master, value, entry) = ("m2".to_owned(), place as u64, Some(place as u64));
+        let master = "m2".to_owned();
+        let value = place as u64;
+        let entry = Some(place as u64);
         notes.push(Note::Write { master, began_ms: at, ended_ms: at + 7, value, end: End::Done, entry });
     }
     notes

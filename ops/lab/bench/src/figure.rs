@@ -103,7 +103,10 @@ impl Figure {
             Output::Table => {
                 let ratio = self.ratio.map_or(String::new(), |ratio| format!(", ours × {ratio:.2}"));
                 let peer = self.peer.map(|peer| format!("  {peer}{ratio}"));
-                let (name, value, unit, load) = (&self.name, self.value, self.unit, self.load);
+                let name = &self.name;
+                let value = self.value;
+                let unit = self.unit;
+                let load = self.load;
                 let aim = self.aim.map(|aim| format!("  ({aim})")).unwrap_or_default();
                 println!("{name:<34} {value:>12.2} {unit:<10} load {load:.1}{}{aim}", peer.unwrap_or_default());
             }

@@ -38,7 +38,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for ((master, before), number) in masters.iter().zip(before).zip(1..) {
         let put =
             |name: &str, value, unit| Figure::new(format!("idle_{number}_{name}"), value, unit).print(arguments.output);
-        let (used, seconds) = (Threads::of([master.id()]).since(&before), clock.monotonic().as_secs_f64());
+        let used = Threads::of([master.id()]).since(&before);
+        let seconds = clock.monotonic().as_secs_f64();
         let processor = Duration::from_nanos(used.values().map(|usage| usage.processor_ns).sum());
         put("cpu_percent", 100.0 * processor.as_secs_f64() / seconds, "%");
         put("pss_mib", master.memory_kib().context("a master has ended")? as f64 / 1024.0, "MiB");

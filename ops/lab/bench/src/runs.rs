@@ -74,7 +74,8 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
     testbed.print(Figure::new("one_file_on_three_masters_s", at_masters, "s"), Some(2.0));
     testbed.print(Figure::new("unchanged_push_s", testbed.median(|_| testbed.push())?, "s"), None);
     let swarm = testbed.swarm().await?;
-    let (url, mut line) = (format!("salt://{CHANGED}"), String::new());
+    let url = format!("salt://{CHANGED}");
+    let mut line = String::new();
     let read = |line: &str| expect(&testbed.run("web-*", &["cp.get_file_str", &url])?, line, arguments.minions);
     let changed = testbed.median(|round| {
         line = testbed.change("minions", round)?;
@@ -151,7 +152,9 @@ impl<'a> Testbed<'a> {
         )?;
         self.write("pillar/top.sls", &format!("base: {{'*': [{}]}}", names.join(", ")))?;
         self.saltern(0, &["files", "push", "--pillar", &self.path("pillar").to_string_lossy()])?;
-        let (mut client, clock, mut times) = (self.cluster.client(0), SystemClock::new(), Vec::new());
+        let mut client = self.cluster.client(0);
+        let clock = SystemClock::new();
+        let mut times = Vec::new();
         for _ in 0..101 {
             let began = clock.monotonic();
             let view = client.get::<saltern_wire::pillar::PillarView>("/v1/minions/minion-1/pillar", "").await?;

@@ -88,7 +88,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
 /// Writes the tree and both configurations, and gives the lines that those share.
 fn lay_out(dir: &Path) -> anyhow::Result<String> {
-    let (tree, shown) = (dir.join("salt"), dir.display());
+    let tree = dir.join("salt");
+    let shown = dir.display();
     let listed =
         Command::new("dpkg-query").args(["-Wf", "${db:Status-Abbrev}${Package}\n"]).output().context("dpkg-query")?;
     let listed = String::from_utf8(listed.stdout)?;
@@ -129,7 +130,8 @@ fn stock_salt_call(dir: &Path) -> anyhow::Result<Command> {
 /// Seconds and return of one call.
 fn timed(command: &mut Command) -> anyhow::Result<(f64, Value)> {
     let clock = SystemClock::new();
-    let (began, output) = (clock.monotonic(), command.output()?);
+    let began = clock.monotonic();
+    let output = command.output()?;
     let seconds = clock.monotonic().saturating_sub(began).as_secs_f64();
     ensure!(
         output.status.success(),
@@ -158,7 +160,8 @@ fn unchanged_run(mut command: Command) -> anyhow::Result<f64> {
 
 /// Seconds for [`SLS`] files of formulas: all formulas as one run, in new processes until so many files have given states.
 fn compile_formulas(dir: &Path, formulas: &Path) -> anyhow::Result<f64> {
-    let (mut command, mut names) = (salt_call(dir)?, Vec::new());
+    let mut command = salt_call(dir)?;
+    let mut names = Vec::new();
     for formula in fs::read_dir(formulas)?.flatten().filter(|entry| entry.path().join("FORMULA").exists()) {
         let main = fs::read_dir(formula.path())?.flatten().find(|child| child.path().join("init.sls").exists());
         names.extend(main.map(|main| main.file_name().to_string_lossy().into_owned()));

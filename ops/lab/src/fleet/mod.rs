@@ -200,7 +200,8 @@ impl Fleet {
             let environment = plan.environment_of(&dir);
             Minion { id, dir, environment, process: None }
         });
-        let (masters, minions) = (masters.collect(), minions.collect());
+        let masters = masters.collect();
+        let minions = minions.collect();
         let mut fleet = Self { binaries, ports, relay: None, masters, minions, plan };
         fleet.relay = fleet.start_relay()?;
         fleet.write_masters()?;

@@ -121,7 +121,8 @@ impl Shape {
             }
             Self::Bridge => Grudge::apart(&order[..minority], &order[minority + 1..]),
             Self::Ring => {
-                let (count, mut grudge) = (order.len(), Grudge::default());
+                let count = order.len();
+                let mut grudge = Grudge::default();
                 // Each talks with as many neighbours on either side as a majority needs.
                 let reach = (count / 2).div_ceil(2);
                 for one in 0..count {

@@ -121,7 +121,8 @@ impl Switch {
         for (number, host) in hosts.iter().enumerate() {
             let made = format!("t{number}");
             devices.push(tun::open(&made)?);
-            let (address, name) = (host.address, host.namespace.as_deref());
+            let address = host.address;
+            let name = host.namespace.as_deref();
             let inside = name.map(|name| format!("-n {name}")).unwrap_or_default();
             let moved = name.map(|name| format!("ip link set {made} netns {name}\n")).unwrap_or_default();
             let script = format!(
@@ -142,7 +143,8 @@ impl Switch {
         let addresses = hosts.iter().map(|host| host.address).collect();
         let shared = Arc::new(Shared { state, sent: Notify::new(), clock: SystemClock::new(), addresses });
         let stop = CancellationToken::new();
-        let (carried, stopped) = (Arc::clone(&shared), stop.clone());
+        let carried = Arc::clone(&shared);
+        let stopped = stop.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name("switch".into()).spawn(move || {
             runtime.block_on(async {

@@ -47,7 +47,8 @@ impl Distances {
         let pairs: Vec<(&String, &String)> = pairs_of(places);
         if pairs.len() != round_trips.len() {
             let pairs: Vec<String> = pairs.into_iter().map(|(one, other)| format!("{one}-{other}")).collect();
-            let (places, given) = (places.len(), round_trips.len());
+            let places = places.len();
+            let given = round_trips.len();
             return Err(DistancesError::Count { places, wanted: pairs.len(), given, pairs });
         }
         let mut distances = Self::default();

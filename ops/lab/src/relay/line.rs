@@ -88,7 +88,8 @@ mod tests {
         };
         let ways = run(jitter);
         assert!(ways.iter().all(|way| (ms(50)..=ms(70)).contains(way)));
-        let (shortest, longest) = (ways.iter().min(), ways.iter().max());
+        let shortest = ways.iter().min();
+        let longest = ways.iter().max();
         assert!(shortest < Some(&ms(52)) && longest > Some(&ms(68)), "drawn evenly: {shortest:?} to {longest:?}");
         assert_eq!(run(jitter), ways);
         assert_ne!(run(jitter.seeded(1)), ways);

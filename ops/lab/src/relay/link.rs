@@ -39,7 +39,8 @@ impl Link {
 
     /// Waits while nothing gets through. Returns at once otherwise.
     async fn open(&mut self) {
-        let (here, there) = (self.here.clone(), self.there.clone());
+        let here = self.here.clone();
+        let there = self.there.clone();
         // The sender goes when the relay does, and this task with it.
         let _ = self.distances.wait_for(|distances| !distances.is_cut(&here, &there)).await;
     }
@@ -79,7 +80,8 @@ pub async fn relay(stream: TcpStream, listens: SocketAddr, mut link: Link, there
     if stream.set_nodelay(true).and_then(|()| other.set_nodelay(true)).is_err() {
         return;
     }
-    let ((near_read, near_write), (far_read, far_write)) = (stream.into_split(), other.into_split());
+    let (near_read, near_write) = stream.into_split();
+    let (far_read, far_write) = other.into_split();
     let over = CancellationToken::new();
     let both = async {
         tokio::join!(

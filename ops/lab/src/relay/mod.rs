@@ -109,7 +109,8 @@ impl Relay {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(RelayError::Thread)?;
         let (distances, follow) = watch::channel(distances);
-        let (counters, stop) = (Arc::new(Counters::default()), CancellationToken::new());
+        let counters = Arc::new(Counters::default());
+        let stop = CancellationToken::new();
         let shared = Arc::new(Shared { places, distances: follow, jitter, counters: Arc::clone(&counters) });
         let until = stop.clone();
         let work = move || runtime.block_on(relay_all(listeners, shared, until));
@@ -160,7 +161,8 @@ struct Shared {
 
 /// Accepts for every site until `stop`; then every connection ends with the runtime.
 async fn relay_all(listeners: Vec<(Site, TcpListener)>, shared: Arc<Shared>, stop: CancellationToken) {
-    let (tasks, clock) = (TaskTracker::new(), SystemClock::new());
+    let tasks = TaskTracker::new();
+    let clock = SystemClock::new();
     for (site, listener) in listeners {
         match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => {

@@ -344,7 +344,8 @@ impl Grant {
 
     /// Patterns of arguments bind also where a glob of functions matches.
     fn may_call(&self, who: &str, call: &Invocation, budget: &mut Budget) -> Result<(), Denied> {
-        let (who, function) = (who.to_owned(), shown(&call.function));
+        let who = who.to_owned();
+        let function = shown(&call.function);
         let patterns: Vec<&CallPattern> = self.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
         if patterns.is_empty() && !self.functions.iter().any(|glob| Glob::new(glob).matches(&call.function)) {
             return Err(Denied::Function { who, function, allowed: list(&self.runnable()) });
@@ -450,7 +451,8 @@ pub struct ApiToken {
 impl ApiToken {
     /// From 40 unpredictable bytes.
     pub fn from_random(random: [u8; 40]) -> Self {
-        let (mut id, mut secret) = ([0; 8], [0; 32]);
+        let mut id = [0; 8];
+        let mut secret = [0; 32];
         id.copy_from_slice(&random[..8]);
         secret.copy_from_slice(&random[8..]);
         Self { id: TokenId(id), secret }

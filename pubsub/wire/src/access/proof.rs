@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_proof_is_good_for_one_token_on_one_connection() {
-        let (token, here) = (ApiToken::from_random([7; 40]), ChannelBinding([1; 32]));
+        let token = ApiToken::from_random([7; 40]);
+        let here = ChannelBinding([1; 32]);
         for (text, id) in [(token.text(), Some(token.id)), ("bootstrap".into(), None)] {
             let proof = TokenProof::parse(&TokenProof::new(&text, &here).to_string()).expect("a proof");
             assert!(proof.id == id && proof.proves(&public_key_of(&text), &here));

@@ -53,7 +53,8 @@ fn an_invalid_grant_is_refused() {
 #[test]
 fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is_refused() {
     let id = |name: &str| MinionId::new(name).expect("an id");
-    let (web, db) = (id("web-1"), id("db-1"));
+    let web = id("web-1");
+    let db = id("db-1");
     let grant = operator(&["test.*", "state.apply"], &["web-*"]);
     let asks = |function: &str, minions: &[Option<&MinionId>]| {
         grant.may_run("ci", &call(function), minions.iter().copied()).map_err(|denied| denied.to_string())
@@ -79,7 +80,8 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
 
 #[test]
 fn targets_bound_what_is_read() {
-    let (web, db) = (MinionId::new("web-1").expect("an id"), MinionId::new("db-1").expect("an id"));
+    let web = MinionId::new("web-1").expect("an id");
+    let db = MinionId::new("db-1").expect("an id");
     let viewer = |targets: &[&str]| Grant { role: Role::Viewer, ..operator(&[], targets) };
     let none = Grant { targets: Vec::new(), ..operator(&["*"], &["*"]) };
     for (grant, sees) in [

@@ -140,11 +140,14 @@ mod tests {
 
     #[test]
     fn a_join_is_believed_from_the_holder_of_the_key_only_and_exactly_as_it_was_signed() {
-        let (own, other) = (Identity::from_seed([1; 32]), Identity::from_seed([2; 32]));
+        let own = Identity::from_seed([1; 32]);
+        let other = Identity::from_seed([2; 32]);
         let address = |port| Address::new("m2.example", port);
         let endpoints =
             Endpoints { fanout: address(4505), session: address(4506), mesh: address(4510), api: address(4511) };
-        let (name, region, zone) = ("m2".to_owned(), "eu".to_owned(), "a".to_owned());
+        let name = "m2".to_owned();
+        let region = "eu".to_owned();
+        let zone = "a".to_owned();
         let joiner = Joiner { name, public_key: own.public_key(), endpoints, region, zone, level: 1 };
         let secret = JoinSecret("00".repeat(16));
         let request = JoinRequest::new(secret.clone(), joiner.clone(), &own);

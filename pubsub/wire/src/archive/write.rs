@@ -24,7 +24,8 @@ pub struct Writer {
 impl Writer {
     /// Begins an archive; the bytes are its beginning.
     pub fn new(head: &ArchiveHead) -> (Self, Vec<u8>) {
-        let (cluster, before) = (head.cluster, first_sum());
+        let cluster = head.cluster;
+        let before = first_sum();
         let mut writer = Self { cluster, number: 0, before, table: "", body: Vec::new(), rows: BTreeMap::new() };
         let mut bytes = MAGIC.to_vec();
         bytes.extend(writer.section(KIND_HEAD, &crate::encode(head)));

@@ -23,7 +23,8 @@ pub const fn count(mut list: &str) -> usize {
 
 /// The first `N` parameters of `list`.
 pub const fn parse<const N: usize>(mut list: &'static str) -> [Parameter; N] {
-    let (mut parameters, mut at) = ([text(""); N], 0);
+    let mut parameters = [text(""); N];
+    let mut at = 0;
     while at < N {
         let (first, rest) = cut(list, b',');
         parameters[at] = parameter(first);
@@ -46,7 +47,9 @@ const fn parameter(written: &'static str) -> Parameter {
 
 /// What stands before and behind the first `sign` outside of single quotes, trimmed.
 const fn cut(text: &str, sign: u8) -> (&str, &str) {
-    let (bytes, mut at, mut quoted) = (text.as_bytes(), 0, false);
+    let bytes = text.as_bytes();
+    let mut at = 0;
+    let mut quoted = false;
     while at < bytes.len() {
         if bytes[at] == sign && !quoted {
             return (text.split_at(at).0.trim_ascii(), text.split_at(at + 1).1.trim_ascii());

@@ -42,7 +42,8 @@ fn responder() -> Responder {
 
 /// The three messages of a good handshake.
 fn recorded() -> [Vec<u8>; 3] {
-    let (mut initiator, mut responder) = (initiator(), responder());
+    let mut initiator = initiator();
+    let mut responder = responder();
     let hello = initiator.hello().expect("hello");
     let answer = responder.handle_hello(&hello).expect("answer");
     let (proof, _) = initiator.handle_answer(&answer).expect("proof");

@@ -78,7 +78,8 @@ impl World {
 #[test]
 fn the_right_pair_comes_together_and_talks_both_ways() {
     let world = world();
-    let (mut initiator, mut responder) = (world.initiator(), world.responder());
+    let mut initiator = world.initiator();
+    let mut responder = world.responder();
     let hello = initiator.hello().expect("hello");
     let answer = responder.handle_hello(&hello).expect("answer");
     let (proof, mut minion) = initiator.handle_answer(&answer).expect("master accepted");
@@ -100,7 +101,8 @@ const NOISE_BODY: usize = crate::limits::NOISE_BODY_BYTES_MAX;
 fn the_same_entropy_gives_the_same_bytes() {
     let world = world();
     let run = || {
-        let (mut initiator, mut responder) = (world.initiator(), world.responder());
+        let mut initiator = world.initiator();
+        let mut responder = world.responder();
         let hello = initiator.hello().expect("hello");
         let answer = responder.handle_hello(&hello).expect("answer");
         let (proof, _) = initiator.handle_answer(&answer).expect("accepted");
@@ -112,7 +114,8 @@ fn the_same_entropy_gives_the_same_bytes() {
 #[test]
 fn a_message_of_a_session_passes_once_and_in_order() {
     let world = world();
-    let (mut initiator, mut responder) = (world.initiator(), world.responder());
+    let mut initiator = world.initiator();
+    let mut responder = world.responder();
     let answer = responder.handle_hello(&initiator.hello().expect("hello")).expect("answer");
     let (proof, mut minion) = initiator.handle_answer(&answer).expect("accepted");
     let mut master = responder.handle_proof(&proof).expect("accepted");
@@ -196,7 +199,8 @@ fn a_minion_that_claims_a_foreign_key_is_refused() {
 #[test]
 fn a_recorded_proof_is_worth_nothing_in_another_session() {
     let world = world();
-    let (mut initiator, mut responder) = (world.initiator(), world.responder());
+    let mut initiator = world.initiator();
+    let mut responder = world.responder();
     let hello = initiator.hello().expect("hello");
     let answer = responder.handle_hello(&hello).expect("answer");
     let (proof, _) = initiator.handle_answer(&answer).expect("accepted");
@@ -219,7 +223,8 @@ fn every_changed_byte_of_every_message_is_refused() {
             }
             message
         };
-        let (mut initiator, mut responder) = (world.initiator(), world.responder());
+        let mut initiator = world.initiator();
+        let mut responder = world.responder();
         let hello = bent(1, initiator.hello()?);
         let answer = bent(2, responder.handle_hello(&hello)?);
         let (proof, _) = initiator.handle_answer(&answer)?;

@@ -74,7 +74,8 @@ mod tests {
     #[test]
     fn a_remembered_signature_vouches_for_nothing_else() {
         turn_on(100);
-        let (one, other) = (Identity::from_seed([1; 32]), Identity::from_seed([2; 32]));
+        let one = Identity::from_seed([1; 32]);
+        let other = Identity::from_seed([2; 32]);
         let signature = one.sign("a", b"message");
         for _ in 0..2 {
             assert!(one.public_key().verify("a", b"message", &signature).is_ok());

@@ -194,7 +194,8 @@ impl GitRepository {
         self.create()?;
         fs::create_dir_all(self.path.join(INCOMING))?;
         let dir = tempfile::tempdir_in(self.path.join(INCOMING))?;
-        let (pack, mut printed) = (dir.path().join("new.pack"), Vec::new());
+        let pack = dir.path().join("new.pack");
+        let mut printed = Vec::new();
         let mut git = Git::new(&self.path, &["index-pack", "--stdin", "--fix-thin"], limits);
         git.command.args(options).arg(&pack);
         run(git, feed, &mut printed, |why| RepositoryError::Refused(format!("git refuses the pack: {why}")))?;
@@ -315,7 +316,8 @@ impl Repository for GitRepository {
         if !self.exists() {
             return Ok(());
         }
-        let (dir, held) = (self.path.join(PACKS), self.held()?);
+        let dir = self.path.join(PACKS);
+        let held = self.held()?;
         unless_absent(fs::remove_dir_all(self.path.join(INCOMING)))?;
         // A released ref must not come back after a power loss without its objects.
         sync(&self.path.join(HELD))?;

@@ -35,7 +35,8 @@ fn entry_header(info: Info) -> Vec<u8> {
         ObjectKind::Tree => 2,
         ObjectKind::Blob => 3,
     };
-    let (mut byte, mut rest) = ((kind << 4) | (info.size & 0x0f) as u8, info.size >> 4);
+    let mut byte = (kind << 4) | (info.size & 0x0f) as u8;
+    let mut rest = info.size >> 4;
     let mut header = Vec::new();
     while rest > 0 {
         header.push(byte | 0x80);

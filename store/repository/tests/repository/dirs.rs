@@ -8,7 +8,8 @@ use tempfile::TempDir;
 
 #[test]
 fn a_file_that_changes_after_its_scan_is_refused_and_then_read_anew() {
-    let ((repository, _disk), root) = (git(), TempDir::new().expect("a directory"));
+    let (repository, _disk) = git();
+    let root = TempDir::new().expect("a directory");
     let dir = Directory { path: root.path().into(), ..Directory::default() };
     fs::write(root.path().join("motd"), "one").expect("written");
     let scan = dir.scan().expect("scanned");
@@ -24,7 +25,8 @@ fn a_file_that_changes_after_its_scan_is_refused_and_then_read_anew() {
 fn a_file_that_becomes_a_link_to_the_outside_is_not_read() {
     let [root, keys] = [(); 2].map(|()| TempDir::new().expect("a directory"));
     let dir = Directory { path: root.path().into(), ..Directory::default() };
-    let (file, key) = (root.path().join("motd"), keys.path().join("key"));
+    let file = root.path().join("motd");
+    let key = keys.path().join("key");
     fs::write(&file, "public").and(fs::write(&key, "secret")).expect("written");
     let hashed = dir.hash(&dir.scan().expect("scanned"), None).expect("hashed");
     fs::remove_file(&file).and(symlink(key, &file)).expect("swapped");

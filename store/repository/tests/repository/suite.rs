@@ -46,7 +46,8 @@ fn a_pack_brings_only_what_is_lacking(here: &Shared, there: &Shared) {
     let old = layer_of(here, &[("a/large", &noise), ("motd", "one")]);
     let new = layer_of(here, &[("renamed/large", &noise), ("motd", "two")]);
     here.hold(old).expect("held");
-    let (whole, rest) = (pack(here, old, &[]), pack(here, new, &[old, ObjectId([7; 20])]));
+    let whole = pack(here, old, &[]);
+    let rest = pack(here, new, &[old, ObjectId([7; 20])]);
     assert!(whole.len() > 40_000 && rest.len() < 1_000, "{} and {} bytes", whole.len(), rest.len());
     for (pack, commit) in [(whole, old), (rest, new)] {
         there.unpack(&mut &pack[..]).expect("unpacked");
@@ -96,7 +97,8 @@ fn the_first_layer_wins_with_its_mode(here: &Shared, _: &Shared) {
 
 fn a_large_file_is_copied_and_not_read(here: &Shared, _: &Shared) {
     let file = Object { kind: ObjectKind::Blob, content: vec![7; OBJECT_BYTES_MAX as usize + 1] };
-    let (id, mut copy) = (store(here, &file), Vec::new());
+    let id = store(here, &file);
+    let mut copy = Vec::new();
     refused(here.read(id), "are parsed: split it");
     here.copy(id, &mut copy).expect("copied");
     assert!(copy == file.content);

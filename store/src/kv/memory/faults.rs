@@ -205,7 +205,8 @@ mod tests {
         assert!(matches!(put(kv.as_ref(), 2), Err(StoreError::Full { .. })));
         assert!(matches!(kv.sync(), Err(StoreError::Full { .. })));
         engine.crash();
-        let (_, again) = (dir.clone(), engine.open_log(&dir).expect("opens"));
+        let _ = dir.clone();
+        let again = engine.open_log(&dir).expect("opens");
         put(again.as_ref(), 3).expect("written");
         assert_eq!(held(again.as_ref()), [3]);
     }

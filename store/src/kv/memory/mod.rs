@@ -154,7 +154,8 @@ fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
     };
     let mut rows = Rows::new();
     while let Some(name) = field()? {
-        let (key, value) = (field()?.ok_or_else(torn)?, field()?.ok_or_else(torn)?);
+        let key = field()?.ok_or_else(torn)?;
+        let value = field()?.ok_or_else(torn)?;
         let table = Table::OF_STATE.iter().find(|table| table.name().as_bytes() == name).ok_or_else(torn)?;
         rows.insert((*table, key), value);
     }

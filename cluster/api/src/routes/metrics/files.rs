@@ -17,7 +17,8 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let [usable, lacking]: [Family<Tree, Gauge>; 2] = Default::default();
     let [fetched, resets]: [Family<Tree, Counter>; 2] = Default::default();
     for tree in TreeKind::ALL {
-        let (label, figures) = (Tree { tree: tree.as_str() }, api.files.figures(tree));
+        let label = Tree { tree: tree.as_str() };
+        let figures = api.files.figures(tree);
         usable.get_or_create(&label).set(figures.usable.cast_signed());
         lacking.get_or_create(&label).set(figures.lacking.cast_signed());
         fetched.get_or_create(&label).inc_by(figures.fetched_bytes);

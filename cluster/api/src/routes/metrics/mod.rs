@@ -165,7 +165,8 @@ fn fleet(registry: &mut Registry, api: &Api) {
 
 /// Room on the disk of the data directory.
 fn room(registry: &mut Registry, api: &Api) {
-    let (space, room) = (api.consensus.space(), api.consensus.space().room());
+    let space = api.consensus.space();
+    let room = api.consensus.space().room();
     let bytes = Unit::Bytes;
     registry.register_with_unit(
         "disk_free",

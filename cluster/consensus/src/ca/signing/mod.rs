@@ -57,7 +57,8 @@ pub async fn finish_here(consensus: &Consensus, asker: MasterId, finish: &Finish
     };
     consensus.confirm(CONFIRM_WITHIN).await?;
     let message = finish.wanted.message(consensus.tables())?;
-    let (custody, key) = (custody(consensus)?, ca_of(consensus.tables())?);
+    let custody = custody(consensus)?;
+    let key = ca_of(consensus.tables())?;
     let share = consensus.signer().share(custody.holders.number)?;
     let Finish { commitments, .. } = finish;
     let ceremony = Ceremony { key: &key, holders: &custody.holders, commitments, message: &message };
@@ -75,7 +76,8 @@ pub async fn sign(consensus: &Consensus, wanted: &Signable) -> Result<Signature,
         };
         if cause.is_none() {
             let message = wanted.message(consensus.tables())?;
-            let (custody, key) = (custody(consensus)?, ca_of(consensus.tables())?);
+            let custody = custody(consensus)?;
+            let key = ca_of(consensus.tables())?;
             match coordinator.attempt(&key, &custody.holders, &message).await {
                 Ok(signature) => return Ok(signature),
                 Err(failed) => cause = Some(failed),
@@ -112,7 +114,8 @@ impl Coordinator<'_> {
             self.rounds.finish(*signer, finish)
         });
         let answers = futures::future::join_all(asked).await;
-        let (mut parts, mut failed) = (BTreeMap::new(), Vec::new());
+        let mut parts = BTreeMap::new();
+        let mut failed = Vec::new();
         for (signer, answer) in began.keys().zip(answers) {
             match answer {
                 Ok(part) => _ = parts.insert(*signer, part),
@@ -137,7 +140,8 @@ impl Coordinator<'_> {
     async fn choose_signers(&self, holders: &Holders) -> Result<BTreeMap<MasterId, Began>, String> {
         let threshold = usize::from(holders.threshold);
         let mut answers: FuturesUnordered<_> = holders.shares.iter().map(|(holder, _)| self.begin(*holder)).collect();
-        let (mut began, mut failed) = (BTreeMap::new(), Vec::new());
+        let mut began = BTreeMap::new();
+        let mut failed = Vec::new();
         while let Some((holder, answer)) = answers.next().await {
             match answer {
                 Ok(answer) if answer.commitment.is_well_formed() => _ = began.insert(holder, answer),
@@ -148,7 +152,9 @@ impl Coordinator<'_> {
                 return Ok(began);
             }
         }
-        let (answer, held, why) = (began.len(), holders.shares.len(), failed.join("; "));
+        let answer = began.len();
+        let held = holders.shares.len();
+        let why = failed.join("; ");
         Err(format!("{answer} of {held} holders answer and {threshold} are needed ({why})"))
     }
 

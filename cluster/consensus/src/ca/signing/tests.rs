@@ -29,7 +29,8 @@ struct Three {
 
 impl Three {
     fn with(fault: Fault) -> Self {
-        let (whole, ids) = (Share::whole(&Zeroizing::new([5; 32])), [1, 2, 3].map(MasterId));
+        let whole = Share::whole(&Zeroizing::new([5; 32]));
+        let ids = [1, 2, 3].map(MasterId);
         let sharing = Sharing { number: 2, dealers: vec![ids[0]], holders: ids.to_vec(), threshold: 2 };
         let shares = BTreeMap::from(ids.map(|id| (id, whole.part_for(ids[0], id, &sharing))));
         let public = shares.iter().map(|(id, share)| (*id, share.public_key())).collect();
@@ -70,7 +71,8 @@ async fn a_faulty_signer_that_answers_first_spoils_one_attempt_at_most() {
         (Fault::WrongPart, Some(ThresholdError::WrongPart(FAULTY).to_string())),
         (Fault::MalformedCommitment, None),
     ] {
-        let (three, wanted) = (Three::with(fault), Signable::MasterList(1, 2));
+        let three = Three::with(fault);
+        let wanted = Signable::MasterList(1, 2);
         let mut coordinator = Coordinator { rounds: &three, wanted: &wanted, failures: BTreeMap::new() };
         assert_eq!(coordinator.attempt(&three.key, &three.holders, MESSAGE).await.err(), first, "{fault:?}");
         let signature = coordinator.attempt(&three.key, &three.holders, MESSAGE).await.expect("the others sign");

@@ -300,7 +300,9 @@ impl Table {
     /// The next message to `to`: only what it lacks, `None` if there is no such peer. Empty if it lacks nothing, which still
     /// says that this master lives. The caller reports the outcome with [`Table::handle_heard`].
     pub fn poll_update(&mut self, to: MasterId) -> Option<PresenceUpdate> {
-        let (boot, gone, seats) = (self.boot, &self.gone, &self.seats);
+        let boot = self.boot;
+        let gone = &self.gone;
+        let seats = &self.seats;
         let owed = &mut self.peers.get_mut(&to)?.owed;
         owed.sequence += 1;
         let whole = !owed.synced;
@@ -314,7 +316,8 @@ impl Table {
             let at = gone.get(minion).map(|(_, at)| *at).unwrap_or_default();
             Departure { minion: minion.clone(), at }
         });
-        let (departed, room) = (departed.collect(), self.room);
+        let departed = departed.collect();
+        let room = self.room;
         let congestion_refusal = self.congestion_refusal.clone();
         Some(PresenceUpdate { boot, sequence: owed.sequence, whole, attached, departed, room, congestion_refusal })
     }

@@ -165,7 +165,8 @@ fn what_no_longer_counts_is_forgotten() {
 #[test]
 fn what_changes_within_a_moment_is_one_change() {
     let mut all = Change::default();
-    let (one, two) = (Some(MasterId(1)), Some(MasterId(2)));
+    let one = Some(MasterId(1));
+    let two = Some(MasterId(2));
     for steps in [
         vec![("a", None, one), ("b", None, one), ("e", one, two)],
         vec![("c", None, one), ("a", one, None), ("d", one, None), ("f", one, None)],

@@ -212,13 +212,16 @@ impl Ledger {
     pub fn poll_seated(&mut self, attached: &RoaringBitmap, round: &Round) -> Vec<Due> {
         let mut due = Vec::new();
         let mut behind: BTreeMap<Option<JobId>, RoaringBitmap> = BTreeMap::new();
-        let (mut offers, mut jobs) = (round.offers_max, round.jobs_max);
+        let mut offers = round.offers_max;
+        let mut jobs = round.jobs_max;
         while let Some((from, group)) = self.seated.pop_last() {
             let group = group & attached;
             if group.is_empty() {
                 continue;
             }
-            let (mut place, mut given, mut through) = (from, 0, true);
+            let mut place = from;
+            let mut given = 0;
+            let mut through = true;
             let after = from.map_or(Bound::Unbounded, Bound::Excluded);
             for (jid, open) in self.jobs.range((after, Bound::Unbounded)) {
                 if offers == 0 || jobs == 0 || given == JOBS_AT_ONCE_MAX {

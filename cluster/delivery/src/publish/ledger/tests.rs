@@ -83,7 +83,8 @@ fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
     // A turn begins every second and settles half a second later; the offer of the first one was lost.
     let mut asked = Vec::new();
     for half in 2..60_u32 {
-        let (now, turn) = (SECOND / 2 * half, half / 2);
+        let now = SECOND / 2 * half;
+        let turn = half / 2;
         if half % 2 == 0 {
             ledger.release(jid(1), &set(&[turn]), at(1), at(1000), now + 2 * SECOND);
         } else {

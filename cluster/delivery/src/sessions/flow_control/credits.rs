@@ -232,7 +232,8 @@ mod tests {
             (state >> 33) % bound
         };
         for step in 0..20_000_u64 {
-            let (session, bytes) = (s(draw(9)), draw(2 * MIB));
+            let session = s(draw(9));
+            let bytes = draw(2 * MIB);
             match draw(5) {
                 0 => credits.want(session, bytes),
                 1 => credits.spend(session, bytes),

@@ -139,10 +139,14 @@ fn unclaimed_places_are_released() {
 #[test]
 fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_full_rate() {
     // Every minion holds places at three masters and comes to one of them: two of three places here are wasted.
-    let (rate, fleet) = (500.0, 3_000_usize);
+    let rate = 500.0;
+    let fleet = 3_000_usize;
     let mut slots = Slots::new(rate, 128.0, Duration::ZERO);
     let mut due: BTreeSet<(Duration, usize)> = (0..fleet).map(|who| (Duration::from_micros(who as u64), who)).collect();
-    let (mut tickets, mut came, mut last, mut dials) = (vec![None; fleet], 0, Duration::ZERO, 0);
+    let mut tickets = vec![None; fleet];
+    let mut came = 0;
+    let mut last = Duration::ZERO;
+    let mut dials = 0;
     while let Some((now, who)) = due.pop_first() {
         dials += 1;
         assert!(dials < fleet * 20, "{came} of {} after {dials} dials", fleet / 3);

@@ -169,7 +169,8 @@ async fn start(
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(SystemDisk),
     };
-    let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let cancel = CancellationToken::new();
     let replica = consensus.replica();
     let presence = Presence::new(Arc::clone(&replica), io.clone());
     peers.lock().insert(MasterId(number), presence.clone());

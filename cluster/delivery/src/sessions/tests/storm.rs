@@ -22,7 +22,8 @@ async fn dial(network: &MemoryNetwork, name: &str, ticket: Option<Ticket>) -> Re
 
 /// Attaches as a minion does, obeying every slot; says how often it dialled, and when it was granted the fan-out.
 async fn come(network: MemoryNetwork, clock: Arc<dyn saltern_wire::io::Clock>, name: String) -> (u32, Duration) {
-    let (mut dialled, mut ticket) = (0, None);
+    let mut dialled = 0;
+    let mut ticket = None;
     let session = loop {
         dialled += 1;
         match dial(&network, &name, ticket).await {

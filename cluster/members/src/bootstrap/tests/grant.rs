@@ -193,7 +193,8 @@ pub(super) async fn join_as(name: &str, home: &Path, token: &str) -> Result<Join
 async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
-    let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let stop = CancellationToken::new();
     let address = serve(&first_master, &tasks, &stop).await;
     // The first address is dead: the second one answers.
     let addresses = vec![Address::new("127.0.0.1", 1), address];
@@ -230,7 +231,8 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
-    let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let stop = CancellationToken::new();
     let address = serve(&first_master, &tasks, &stop).await;
     let token = first_master.token(1, vec![address]).await;
 
@@ -325,7 +327,8 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
     // What strangers try is refused before it becomes an entry: a guessed token, and the public key of a master without its secret
     // half, also by a joiner that has a good token. The holder of the key needs the token that it came with.
     let before = *first_master.next.lock();
-    let (stranger, guess) = (Identity::from_seed([6; 32]), JoinSecret("00".repeat(16)));
+    let stranger = Identity::from_seed([6; 32]);
+    let guess = JoinSecret("00".repeat(16));
     for (joiner, identity, secret) in [
         (&joiner_of(home.path(), "m9", &stranger), &stranger, &guess),
         (&joiner, &stranger, &guess),

@@ -84,7 +84,8 @@ impl Stage {
         let mesh_advertise = Address::new(interface.to_string(), config.mesh_port);
         let first_master = Config { interface, advertise: interface.to_string(), mesh_advertise, ..config };
         let first_master = FirstMaster::of(&first_master);
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
         let api = serve_api(&first_master, &tasks, &stop).await;
         let token = first_master.token(1, vec![api]).await;
         join_as("m2", home.path(), &token).await.expect("joined");
@@ -112,7 +113,9 @@ impl Stage {
         }
         std::fs::write(self.dir().join("mark"), "doubtful").expect("written");
         let since = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros() + micros);
-        let (master, name, cause) = (MasterId(2), "m2".into(), "log entry 7 is corrupt".into());
+        let master = MasterId(2);
+        let name = "m2".into();
+        let cause = "log entry 7 is corrupt".into();
         Quarantine { master, name, cause, since }.write(&SystemDisk, &self.dir()).expect("written");
     }
 

@@ -11,7 +11,9 @@ fn settings() -> Settings {
 
 /// Voters 1, 2, 3 and learner 4; 3 has been dead for `seconds`.
 fn replaced(settings: &Settings, seconds: u32, wanted: &MasterList) -> Option<Vec<(u64, Role)>> {
-    let (mut absences, group, alive) = (Absences::default(), group(&[1, 2, 3], &[4]), ids(&[1, 2, 4]));
+    let mut absences = Absences::default();
+    let group = group(&[1, 2, 3], &[4]);
+    let alive = ids(&[1, 2, 4]);
     for at in 0..=seconds {
         absences.handle_look(&group.voters, &alive, SECOND * at);
     }
@@ -36,7 +38,8 @@ fn a_dead_voter_gives_its_vote_to_a_learner_of_its_region_and_only_if_wanted() {
 
 #[test]
 fn absence_counts_anew_after_one_answer_or_a_stall_of_the_leader() {
-    let (all, alive) = (ids(&[1, 2]), ids(&[1]));
+    let all = ids(&[1, 2]);
+    let alive = ids(&[1]);
     let mut absences = Absences::default();
     (0..=30).for_each(|at| absences.handle_look(&all, &alive, SECOND * at));
     assert_eq!(absences.lasting(MasterId(2), SECOND * 30), Some(SECOND * 30));

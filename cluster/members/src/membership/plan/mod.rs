@@ -92,7 +92,8 @@ impl Situation<'_> {
     /// A removal that was done before: repeating it succeeds and changes nothing.
     fn removed_before(&self, wanted: &str) -> Plan {
         let voters = self.decided();
-        let (names, tolerance) = (self.names(voters.iter().copied()), self.tolerance(&voters));
+        let names = self.names(voters.iter().copied());
+        let tolerance = self.tolerance(&voters);
         let known = self.names(self.master_list.masters.iter().map(|master| master.id)).join(", ");
         let view = MemberPlan {
             change: MemberChange::Remove,
@@ -123,12 +124,15 @@ struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     fn of(situation: &'a Situation<'a>, change: MemberChange, subject: &'a MasterRecord) -> Self {
-        let (after, steps, warnings) = (situation.decided(), Vec::new(), Vec::new());
+        let after = situation.decided();
+        let steps = Vec::new();
+        let warnings = Vec::new();
         Self { situation, subject, change, after, next: None, steps, warnings, refused: None }
     }
 
     fn promote(&mut self) {
-        let (subject, name) = (self.subject, &self.subject.name);
+        let subject = self.subject;
+        let name = &self.subject.name;
         let votes = self.situation.voters.contains(&subject.id);
         if subject.role == Role::Voter && votes {
             return;
@@ -162,7 +166,8 @@ impl<'a> Draft<'a> {
         }
         self.steps.push(format!("{name} votes"));
         if self.after.len().is_multiple_of(2) {
-            let (even, odd) = (self.after.len(), self.after.len() - 1);
+            let even = self.after.len();
+            let odd = self.after.len() - 1;
             self.warnings
                 .push(format!("{even} voters bear the loss of no more masters than {odd}; an odd number is better"));
         }
@@ -173,7 +178,8 @@ impl<'a> Draft<'a> {
     }
 
     fn demote(&mut self) {
-        let (subject, name) = (self.subject, &self.subject.name);
+        let subject = self.subject;
+        let name = &self.subject.name;
         if subject.role == Role::Learner && !self.situation.voters.contains(&subject.id) {
             return;
         }
@@ -191,7 +197,8 @@ impl<'a> Draft<'a> {
     }
 
     fn remove(&mut self) {
-        let (subject, name) = (self.subject, &self.subject.name);
+        let subject = self.subject;
+        let name = &self.subject.name;
         self.after.remove(&subject.id);
         if self.situation.master_list.masters.len() == 1 {
             return self.refuse(format!(
@@ -223,7 +230,8 @@ impl<'a> Draft<'a> {
     }
 
     fn drain(&mut self) {
-        let (subject, name) = (self.subject, &self.subject.name);
+        let subject = self.subject;
+        let name = &self.subject.name;
         match subject.state {
             MasterState::Draining => return,
             MasterState::Joining => {
@@ -267,7 +275,8 @@ impl<'a> Draft<'a> {
     /// Whether the voters that remain reach a majority; refuses if not.
     fn bears(&mut self, what: &str) -> bool {
         let name = &self.subject.name;
-        let (all, need) = (self.after.len(), majority(self.after.len()));
+        let all = self.after.len();
+        let need = majority(self.after.len());
         let answer = self.after.intersection(&self.situation.reachable).count();
         if all == 0 {
             self.refuse(format!(
@@ -298,7 +307,8 @@ impl<'a> Draft<'a> {
             return false;
         }
         if self.tolerance_after() < self.tolerance_before() {
-            let (before, after) = (self.tolerance_before(), self.tolerance_after());
+            let before = self.tolerance_before();
+            let after = self.tolerance_after();
             self.warnings.push(format!("the cluster bears the loss of {after} more voters instead of {before}"));
         }
         true

@@ -48,7 +48,8 @@ impl Step {
 
 /// Whether a majority of `voters` is among those who answer.
 pub fn bears(voters: &BTreeSet<MasterId>, reachable: &BTreeSet<MasterId>) -> Result<(), String> {
-    let (answer, need) = (voters.intersection(reachable).count(), majority(voters.len()));
+    let answer = voters.intersection(reachable).count();
+    let need = majority(voters.len());
     if !voters.is_empty() && answer >= need {
         return Ok(());
     }
@@ -151,7 +152,8 @@ impl View<'_> {
         let room = self.group.voters.len() - usize::from(demoted.is_some()) < VOTERS_MAX;
         let fit = |id: &MasterId| role(id) == Some(Role::Voter) && self.keeps_up(*id) && !self.far.contains(id);
         let promoted = self.group.learners.iter().copied().find(|id| room && fit(id));
-        let (mut voters, name) = (self.group.voters.clone(), |id: MasterId| self.name(id));
+        let mut voters = self.group.voters.clone();
+        let name = |id: MasterId| self.name(id);
         let why = match (demoted, promoted) {
             (None, None) => return Ok(None),
             (None, Some(new)) => format!("{} has caught up and votes from now on", name(new)),

@@ -60,7 +60,8 @@ fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays(
         Ok(Some(Step::HandOver { successor, .. })) => successor.0,
         other => panic!("{other:?}"),
     };
-    let (mut removed, mut demoted) = (master_list(&[1, 2, 3], &[]), master_list(&[2, 3], &[1]));
+    let mut removed = master_list(&[1, 2, 3], &[]);
+    let mut demoted = master_list(&[2, 3], &[1]);
     removed.masters.remove(0);
     let mut draining = master_list(&[1, 2, 3], &[]);
     set(&mut draining, 1, |master| master.state = MasterState::Draining);
@@ -95,7 +96,8 @@ fn a_change_that_was_left_half_done_is_finished_before_anything_else() {
 
 #[test]
 fn a_step_tells_who_votes_after_it_so_that_they_can_be_asked_first() {
-    let (three, two) = (ids(&[1, 2, 3]), ids(&[1, 2]));
+    let three = ids(&[1, 2, 3]);
+    let two = ids(&[1, 2]);
     let demoted = Step::Voters { voters: two.clone(), why: String::new() };
     assert_eq!(demoted.voters_after(&three), Some(two.clone()));
     assert_eq!(Step::Remove(MasterId(3)).voters_after(&three), Some(two.clone()));

@@ -249,7 +249,8 @@ impl Cluster<'_> {
     fn election_ms(&self, after: &Outlook) -> (u64, u64) {
         let Timing { election_ms_min, election_ms_max, .. } = self.timing;
         let commits = || after.candidates.iter().filter_map(|candidate| candidate.commit_us);
-        let (near, far) = (commits().min().unwrap_or(0), commits().max().unwrap_or(0));
+        let near = commits().min().unwrap_or(0);
+        let far = commits().max().unwrap_or(0);
         let from = election_ms_max + election_ms_min + 2 * near / 1_000;
         (from, election_ms_max + election_ms_max + (5 + SEARCH_ROUNDS) * far / 1_000 + ELECTION_WORK_MS)
     }

@@ -112,7 +112,9 @@ fn learners_neither_help_nor_hurt() {
 #[test]
 fn what_was_not_measured_is_not_made_up() {
     let members = members(THREE);
-    let (leader, latencies, timing) = (Some(MasterId(1)), BTreeMap::new(), Profile::Geo.timing());
+    let leader = Some(MasterId(1));
+    let latencies = BTreeMap::new();
+    let timing = Profile::Geo.timing();
     let cluster = Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region: "" };
     let forecast = forecast(&cluster, &[Loss::Region("eu".into())]).expect("known");
     assert!(forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_none()));

@@ -11,7 +11,8 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
     let mut world = World::up(2, 0).await?;
     let first = push(&world, 0, &super::steps::noise(600_000))?;
     let sound = packs(&world, 0)?;
-    let (second, third) = (push(&world, 1, "second")?, push(&world, 1, "third")?);
+    let second = push(&world, 1, "second")?;
+    let third = push(&world, 1, "third")?;
     let pillar = tempfile::tempdir()?;
     fs::write(pillar.path().join("web.sls"), "port: 8080\n")?;
     says(&world, 0, &format!("files push --pillar {}", pillar.path().display()), "at revision").await?;
@@ -35,7 +36,8 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
     ensure!(plan.contains(&format!("no survivor has the current revision {}", third.commit.short())), "{plan}");
     ensure!(plan.contains(&format!("{} of files/base is on master-2", second.commit.short())), "{plan}");
 
-    let (cluster, key) = (other["cluster"].as_str().context("its id")?, world.cluster.fleet.root_key());
+    let cluster = other["cluster"].as_str().context("its id")?;
+    let key = world.cluster.fleet.root_key();
     let apply = |copy: &str| {
         let words = [["recover", "apply", "--confirm", cluster], key.each_ref().map(String::as_str)].concat();
         master_command(&world, 0, &[words.as_slice(), &["--repositories", copy]].concat()).map(|output| said(&output))

@@ -94,7 +94,8 @@ pub async fn figure(world: &World, at: usize, name: &str) -> anyhow::Result<u64>
 
 /// A master loses its repositories and cannot make new ones: a file stands in their place.
 pub fn block(world: &World, at: usize) -> anyhow::Result<()> {
-    let (dir, trash) = (repositories(world, at), tempfile::tempdir_in(world.dir.path())?);
+    let dir = repositories(world, at);
+    let trash = tempfile::tempdir_in(world.dir.path())?;
     let file = trash.path().join("file");
     fs::write(&file, "")?;
     // In one step, or the master might make the directory again in between.

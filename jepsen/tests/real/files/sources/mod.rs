@@ -28,9 +28,12 @@ pub struct Site {
 impl Site {
     pub async fn up() -> anyhow::Result<Self> {
         let world = World::up(3, 0).await?;
-        let (fleet, mut prelude) = (&world.cluster.fleet, String::new());
+        let fleet = &world.cluster.fleet;
+        let mut prelude = String::new();
         for (n, master) in (1..).zip(&fleet.masters) {
-            let (socket, data, port) = (master.socket(), master.data(), fleet.ports().api);
+            let socket = master.socket();
+            let data = master.data();
+            let port = fleet.ports().api;
             prelude += &format!("HOST[{n}]={}:{port} SOCKET[{n}]={socket:?} DATA[{n}]={data:?}; ", master.address);
         }
         prelude += &format!("MASTER={:?}; . '{HERE}/prelude.sh'\n", fleet.binaries().master);

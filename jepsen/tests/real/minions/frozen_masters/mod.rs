@@ -85,7 +85,8 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
     world.wait_for_second_sessions(MINIONS + 1).await?;
     let (mut burst, attached) = begin(world, &format!("{fault:?}"), number).await?;
     let began = SystemClock::new();
-    let (address, ports) = (world.cluster.fleet.masters[number].address, world.cluster.fleet.ports());
+    let address = world.cluster.fleet.masters[number].address;
+    let ports = world.cluster.fleet.ports();
     let mut mute = None;
     match fault {
         Fault::CutOff(direction) => packet_filter::cut(address, ports, direction)?,

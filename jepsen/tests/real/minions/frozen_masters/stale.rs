@@ -67,7 +67,8 @@ impl Watcher {
 }
 
 async fn ask(socket: PathBuf, query: &'static str, rejected: String, jid: JobId) -> Seen {
-    let (mut seen, clock) = (Seen::default(), SystemClock::new());
+    let mut seen = Seen::default();
+    let clock = SystemClock::new();
     let began = clock.monotonic();
     while clock.monotonic() < began + if seen.fresh == 0 { SETTLE } else { WATCHED } {
         // A client of its own for each question: one that saw an answer asks for nothing older than that.

@@ -137,8 +137,8 @@ fn is_a_target(lab: &Lab) -> Result<()> {
     lab.hits("-I 'app:limits:files:40*'", "minion-1")?;
     lab.hits("-J 'me:MINION-(?:2|3)'", "minion-2")?;
     lab.hits("-C 'minion-* and not I@role:db'", "minion-2")?;
-    let (ping, both) =
-        ("run -t 120 -I 'me:*' test.ping", "--function test.ping --function pillar.items --target minion-2");
+    let ping = "run -t 120 -I 'me:*' test.ping";
+    let both = "--function test.ping --function pillar.items --target minion-2";
     lab.says(
         &lab.as_operator("a", "--function test.ping --target '*'", ping),
         0,

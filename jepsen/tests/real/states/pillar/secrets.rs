@@ -137,7 +137,8 @@ fn read_everything(lab: &Lab) -> Result<()> {
 /// Archives and tables are compressed, and would hide a secret from `grep`.
 fn save_rows(lab: &Lab) -> Result<()> {
     lab.run("saltern snapshot save $LAB/archive")?;
-    let (dir, mut plain) = (lab.world.dir.path(), Vec::new());
+    let dir = lab.world.dir.path();
+    let mut plain = Vec::new();
     for part in Reader::new().push(&fs::read(dir.join("archive"))?)? {
         if let Part::Rows { rows, .. } = part {
             plain.extend(rows.into_iter().flat_map(|(_, row)| row));

@@ -52,7 +52,8 @@ async fn a_master_without_the_revision_sends_its_minion_on(lab: &mut Lab) -> any
 /// Each fault strikes a run of all minions, after files and pillar have moved on.
 pub async fn runs_keep_revision_and_pillar(lab: &mut Lab, in_swarm: usize, faults: &[Fault]) -> anyhow::Result<()> {
     let swarm = swarm::attach(&lab.world, in_swarm, "").await?;
-    let (gate, real) = (File::create(lab.path("gate"))?, lab.world.cluster.fleet.minions.len());
+    let gate = File::create(lab.path("gate"))?;
+    let real = lab.world.cluster.fleet.minions.len();
     lab.shell.run("mkdir $LAB/marks $LAB/out")?;
     push_version(lab, 0)?;
     for (version, fault) in faults.iter().enumerate() {
@@ -76,7 +77,8 @@ pub async fn runs_keep_revision_and_pillar(lab: &mut Lab, in_swarm: usize, fault
 }
 
 fn push_version(lab: &Lab, version: usize) -> anyhow::Result<()> {
-    let (top, pillar) = ("base: {'*': [all]}", "version: pillar-VERSION");
+    let top = "base: {'*': [all]}";
+    let pillar = "version: pillar-VERSION";
     let files = [("salt/run.sls", RUN), ("salt/text.jinja", TEXT), ("salt/late/part", "files-VERSION")];
     for (path, text) in files.into_iter().chain([("pillar/top.sls", top), ("pillar/all.sls", pillar)]) {
         lab.write(path, &text.replace("VERSION", &version.to_string()))?;
@@ -171,7 +173,8 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
 
 /// The job and the master that was killed under it; `None` if the transfer was faster than this process.
 async fn interrupt_transfer(lab: &mut Lab, id: &str, bytes: u64) -> anyhow::Result<Option<(String, usize)>> {
-    let (struck, whole) = (lab.world.master_of(0, "minion-1").await?, lab.path(&format!("minion-1/data/objects/{id}")));
+    let struck = lab.world.master_of(0, "minion-1").await?;
+    let whole = lab.path(&format!("minion-1/data/objects/{id}"));
     let held =
         || whole.with_extension("part").metadata().map_or(bytes * u64::from(whole.exists()), |found| found.len());
     let jid = lab.shell.start("minion-1 state.apply large")?;

@@ -24,7 +24,8 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
             ArgumentError(format!("the suite {} needs either components or a / at its end", wanted.dist)).into()
         );
     }
-    let (key, cleans) = (Key::read(host, args, wanted.options.get("signed-by"))?, args.flag("clean_file", false)?);
+    let key = Key::read(host, args, wanted.options.get("signed-by"))?;
+    let cleans = args.flag("clean_file", false)?;
     let path = if cleans { args.required_text("file")? } else { args.filled_line("file")?.unwrap_or(MAIN_FILE.into()) };
     let own = SourceFile { text: host.read_config(&path)?, path: path.into() };
     let others: Vec<SourceFile> = files(host)?.into_iter().filter(|file| file.path != own.path).collect();
@@ -38,7 +39,8 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     if let Some((_, stanza)) = closest.filter(|(file, _)| file.is_deb822() && !cleans) {
         wanted.options = stanza.options.clone().into_iter().chain(wanted.options).collect();
     }
-    let (closest, consolidates) = (closest.map(|(_, entry)| entry), args.flag("consolidate", false)?);
+    let closest = closest.map(|(_, entry)| entry);
+    let consolidates = args.flag("consolidate", false)?;
     let is_cluttered = (cleans && own.entries().any(|entry| entry.enabled && !entry.satisfies(&wanted)))
         || (consolidates && found.iter().filter(|(_, entry)| entry.satisfies(&wanted)).count() > 1);
     if !is_cluttered && closest.is_some_and(|entry| entry.satisfies(&wanted)) {

@@ -39,7 +39,8 @@ impl Section {
 
     fn replace_with(&self, host: &Host, section: &str) -> Result<Edit, FunctionError> {
         let text = host.read_config(&self.path)?;
-        let (before, after) = (text.get(..self.range.start), text.get(self.range.end..));
+        let before = text.get(..self.range.start);
+        let after = text.get(self.range.end..);
         let text = [before.unwrap_or_default(), section, after.unwrap_or_default()].concat();
         Ok(Edit { files: vec![(self.path.clone(), text)], ..Edit::default() })
     }
@@ -50,7 +51,8 @@ fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
     for path in host.children(DIR)?.into_iter().filter(|path| path.extension().is_some_and(|end| end == "repo")) {
         let mut end = 0;
         for raw in host.read_config(&path)?.split_inclusive('\n') {
-            let (start, line) = (end, raw.trim());
+            let start = end;
+            let line = raw.trim();
             end += raw.len();
             if let Some(id) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
                 sections.push(Section { id: id.into(), path: path.clone(), range: start..end, ..Section::default() });
@@ -70,7 +72,8 @@ fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
 
 /// The section that a state means, by its name or its `copr`.
 fn find(host: &Host, args: &Args) -> Result<Option<Section>, FunctionError> {
-    let (name, copr) = (args.required_text("name")?, args.filled_line("copr")?);
+    let name = args.required_text("name")?;
+    let copr = args.filled_line("copr")?;
     let end = copr.map(|copr| format!(":{}", copr.replace('/', ":").replace('@', "group_")));
     let is_meant = |id: &str| end.as_ref().map_or(id == name, |end| id.starts_with("copr:") && id.ends_with(end));
     Ok(sections(host)?.into_iter().find(|section| is_meant(&section.id)))
@@ -87,7 +90,8 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         }
         None if is_located => {
             let id = args.word("name", ".-_:")?;
-            let (path, settings) = (Path::new(DIR).join(format!("{id}.repo")), vec![("name".into(), id.clone())]);
+            let path = Path::new(DIR).join(format!("{id}.repo"));
+            let settings = vec![("name".into(), id.clone())];
             Section { id, path, settings, ..Section::default() }
         }
         None => return Err(ArgumentError("a new repository needs baseurl, mirrorlist or metalink".into()).into()),

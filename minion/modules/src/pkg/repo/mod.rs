@@ -73,13 +73,15 @@ fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
 fn managed(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["enabled", "disabled"])?;
     args.refuse("repo", "the repository is given as name")?;
-    let (name, enabled) = (args.required_text("name")?, args.flag("enabled", !args.flag("disabled", false)?)?);
+    let name = args.required_text("name")?;
+    let enabled = args.flag("enabled", !args.flag("disabled", false)?)?;
     let edit = if uses_apt(host)? { apt::manage(host, args, enabled) } else { dnf::manage(host, args, enabled) }?;
     if edit.is_empty() {
         return Found::as_wanted(format!("Package repo '{name}' already configured"));
     }
     let refreshes = uses_apt(host)? && args.flag("refresh_db", args.flag("refresh", true)?)?;
-    let (changes, args) = (json!({"repo": name}), args.clone());
+    let changes = json!({"repo": name});
+    let args = args.clone();
     Found::differs(StateResult::new(format!("Package repo '{name}' would be configured."), changes.clone()), move |host| {
         edit.apply(host)?;
         if refreshes && let Err(failure) = refresh(host, &args) {

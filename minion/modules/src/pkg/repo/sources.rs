@@ -31,7 +31,8 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn parse(line: &str) -> Option<Self> {
-        let (enabled, line) = (!line.trim_start().starts_with('#'), line.trim_start_matches(['#', ' ', '\t']));
+        let enabled = !line.trim_start().starts_with('#');
+        let line = line.trim_start_matches(['#', ' ', '\t']);
         let (line, comment) = line.split_once('#').unwrap_or((line, ""));
         let (kind, rest) = line.split_once([' ', '\t']).filter(|(kind, _)| matches!(*kind, "deb" | "deb-src"))?;
         let (options, rest) =
@@ -92,7 +93,8 @@ impl Entry {
 
     /// One entry for each combination of the stanza's types, URIs and suites.
     fn parse_stanza(stanza: &str) -> Vec<Self> {
-        let (mut shared, mut fields) = (Self { enabled: true, ..Self::default() }, Vec::<(String, String)>::new());
+        let mut shared = Self { enabled: true, ..Self::default() };
+        let mut fields = Vec::<(String, String)>::new();
         for line in stanza.lines() {
             if let Some(comment) = line.strip_prefix('#') {
                 shared.comment = format!("{}\n{}", shared.comment, comment.trim()).trim().into();

@@ -54,7 +54,8 @@ pub fn check(table: &str, root: Root) {
         Root::Directory => (dir.path().display().to_string(), format!("{}/host", dir.path().display())),
         Root::Machine => ("/srv/disk".into(), "/".into()),
     };
-    let (chosen, mut complaints) = (std::env::var("SALTERN_FAULTS").unwrap_or_default(), Vec::new());
+    let chosen = std::env::var("SALTERN_FAULTS").unwrap_or_default();
+    let mut complaints = Vec::new();
     for row in table::read(table, &disk) {
         let trial = Trial { root: &root, disk: &disk, row: &row };
         for script in &row.once {

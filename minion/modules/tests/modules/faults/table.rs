@@ -49,7 +49,8 @@ impl Row {
 
 pub fn read(table: &str, disk: &str) -> Vec<Row> {
     let text = std::fs::read_to_string(format!("{HERE}/{table}.txt")).expect("a table");
-    let (mut rows, mut row) = (Vec::new(), Row::default());
+    let mut rows = Vec::new();
+    let mut row = Row::default();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.split_once(": ") {
             Some(("once", script)) => row.once.push(script.into()),

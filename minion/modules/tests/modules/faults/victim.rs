@@ -82,7 +82,8 @@ pub fn run(root: &str, disk: &str, row: &super::table::Row, fault: Option<Fault>
 /// In a process that [`run`] has started, runs the state and exits. A test calls this first.
 pub fn run_if_victim() {
     let Ok(order) = std::env::var(INNER).unwrap_or_default().parse::<Value>() else { return };
-    let (text, counter) = (|key: &str| order[key].as_str().expect(key), Arc::new(Counter::default()));
+    let text = |key: &str| order[key].as_str().expect(key);
+    let counter = Arc::new(Counter::default());
     let host = host(text("root"), text("disk"), counter.clone());
     let state = find_state(text("function")).expect("a state");
     let look = state.watch.filter(|_| order["watch"] == true).unwrap_or(state.look);
@@ -95,7 +96,8 @@ pub fn run_if_victim() {
     }
     let report = found.and_then(|found| found.act(&host));
     let report = report.unwrap_or_else(|failure| StateResult::unchanged(failure.to_string()).failed());
-    let (succeeded, changed) = (report.result == Some(true), report.changes != json!({}));
+    let succeeded = report.result == Some(true);
+    let changed = report.changes != json!({});
     let comment = report.comment + report.changes["stderr"].as_str().unwrap_or_default();
     println!("{ANSWER}{}", json!([succeeded, changed, comment, counter.programs.load(Ordering::SeqCst)]));
     std::process::exit(0);

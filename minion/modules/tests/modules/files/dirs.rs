@@ -45,7 +45,8 @@ fn paths_are_made_copied_moved_linked_and_removed() {
 
 #[test]
 fn what_would_destroy_something_unasked_is_refused() {
-    let (host, link) = (Sandbox::new("mkdir d srv/d; touch f d/f; ln -s f l"), json!({"name": "/f", "target": "x"}));
+    let host = Sandbox::new("mkdir d srv/d; touch f d/f; ln -s f l");
+    let link = json!({"name": "/f", "target": "x"});
     for (state, arguments, says) in [
         ("file.absent", json!({"name": "/d/.."}), "Refusing to make"),
         ("file.directory", json!({"name": "/", "clean": true}), "Refusing to clean the root directory"),

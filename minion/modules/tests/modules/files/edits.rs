@@ -21,7 +21,8 @@ fn edits_leave_bytes_that_are_no_utf8_alone() {
 
 #[test]
 fn a_file_that_an_earlier_state_may_bring_is_foretold_and_then_missed() {
-    let (host, edit) = (Sandbox::new(""), json!({"name": "/f", "pattern": "a", "repl": "b"}));
+    let host = Sandbox::new("");
+    let edit = json!({"name": "/f", "pattern": "a", "repl": "b"});
     assert_eq!(host.run("file.replace", &edit, true).result, None);
     host.refuses("file.replace", edit, "/f: file not found");
 }

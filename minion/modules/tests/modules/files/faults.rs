@@ -66,8 +66,8 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
 fn a_link_that_appears_between_look_and_act_is_not_followed() {
     for more in [json!({"recurse": ["mode"], "mode": 777}), json!({"clean": true, "exclude_pat": "*/keep"})] {
         let host = Sandbox::new("mkdir -p d/sub etc; touch d/sub/shadow d/sub/keep etc/shadow");
-        let (state, arguments) =
-            (find_state("file.directory").expect("a state"), super::sandbox::with(&more, json!({"name": "/d"})));
+        let state = find_state("file.directory").expect("a state");
+        let arguments = super::sandbox::with(&more, json!({"name": "/d"}));
         let found = (state.look)(&host.host, &state.bind(arguments.as_object().expect("a mapping")).expect("bound"));
         host.sh("rm -r d/sub; ln -s ../etc d/sub");
         found.expect("looked").act(&host.host).expect("acted");
@@ -88,7 +88,8 @@ fn no_path_leads_out_of_the_root_directory() {
 #[test]
 fn a_stopped_run_ends_its_command_and_changes_no_more() {
     let host = Sandbox::new("mkfifo started");
-    let (stopper, root) = (host.host.stopper(), host.real(""));
+    let stopper = host.host.stopper();
+    let root = host.real("");
     std::thread::spawn(move || drop((sh(root.as_ref(), "cat started"), stopper)));
     host.fails("cmd.run", json!({"name": "echo >started; sleep 600", "cwd": host.real("")}), "The run was stopped");
     host.refuses("file.managed", json!({"name": "/f"}), "The run was stopped");

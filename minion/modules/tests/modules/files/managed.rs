@@ -7,7 +7,8 @@ const MANAGED: &str = "file.managed";
 
 #[test]
 fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
-    let (host, file) = (Sandbox::new(""), json!({"name": "/a/f"}));
+    let host = Sandbox::new("");
+    let file = json!({"name": "/a/f"});
     host.refuses(MANAGED, file.clone(), "Parent directory not present");
     host.converges(MANAGED, with(&file, json!({"contents": ["one", true], "mode": 640, "makedirs": true})));
     let changes = host.converges(MANAGED, with(&file, json!({"contents": "one\ntwo", "backup": "minion"})));
@@ -85,7 +86,8 @@ fn a_template_gets_the_states_values_and_what_was_accumulated() {
 
 #[test]
 fn data_is_merged_into_what_a_file_has() {
-    let (host, file) = (Sandbox::new(""), json!({"name": "/f", "serializer": "JSON", "merge_if_exists": true}));
+    let host = Sandbox::new("");
+    let file = json!({"name": "/f", "serializer": "JSON", "merge_if_exists": true});
     host.converges("file.serialize", with(&file, json!({"dataset": {"a": {"b": 1}}})));
     host.converges("file.serialize", with(&file, json!({"dataset": {"a": {"c": 2}}})));
     assert_eq!(host.sh("cat f"), r#"{"a":{"b":1,"c":2}}"#);
@@ -111,7 +113,8 @@ fn a_download_needs_its_hash_and_happens_once() {
 
 #[test]
 fn a_signature_has_to_be_good_and_by_the_right_key() {
-    let (host, keys) = (Sandbox::new("echo a >srv/a; echo b >srv/b"), Sandbox::new("chmod 700 ."));
+    let host = Sandbox::new("echo a >srv/a; echo b >srv/b");
+    let keys = Sandbox::new("chmod 700 .");
     let key = host.sh(&format!(
         "export GNUPGHOME={}; trap 'gpgconf --kill all' EXIT; gpg --batch --passphrase '' --quick-gen-key test ed25519
          gpg -b srv/a; gpg -k --with-colons | grep -m1 ^fpr | cut -d: -f10",

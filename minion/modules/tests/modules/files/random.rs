@@ -112,15 +112,16 @@ impl Case {
 /// Functions with the values to choose from for each argument. One that ends in `?` may be left out.
 fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
     let paths = |names: &str| json!(names.split(' ').map(|name| dir.join(name)).collect::<Vec<_>>());
-    let (any, files, dirs) =
-        (paths("f d a b d/a a/b new new/x/y"), paths("f d/f d/d/f a"), paths("d d d/d a new new/x"));
-    let (modes, dir_modes, user, group) = (
-        json!(["0644", 600, "4750"]),
-        json!(["0755", 700, "2770"]),
-        json!(["root", "daemon", 2]),
-        json!(["root", "bin"]),
-    );
-    let (yes, no, lines) = ([true], [false], json!(["a = 1", "b c", ["port 22", "new"], "<x> (y)", "one\ntwo\n"]));
+    let any = paths("f d a b d/a a/b new new/x/y");
+    let files = paths("f d/f d/d/f a");
+    let dirs = paths("d d d/d a new new/x");
+    let modes = json!(["0644", 600, "4750"]);
+    let dir_modes = json!(["0755", 700, "2770"]);
+    let user = json!(["root", "daemon", 2]);
+    let group = json!(["root", "bin"]);
+    let yes = [true];
+    let no = [false];
+    let lines = json!(["a = 1", "b c", ["port 22", "new"], "<x> (y)", "one\ntwo\n"]);
     let patterns = [
         r"^a\s*=.*$",
         r"(?<=port )(\d+)",
@@ -250,9 +251,11 @@ fn on_random_directories_a_look_foretells_each_change_and_a_second_run_makes_non
         let base = tempfile::tempdir().expect("a directory");
         let case = Case::new(base.path(), seed);
         let about = format!("seed {seed}: {} {}", case.function, case.arguments);
-        let (before, foretold) = (snapshot(&case.dir), case.run(true));
+        let before = snapshot(&case.dir);
+        let foretold = case.run(true);
         assert_eq!(snapshot(&case.dir), before, "the look wrote: {about}");
-        let (report, after) = (case.run(false), snapshot(&case.dir));
+        let report = case.run(false);
+        let after = snapshot(&case.dir);
         if after != before {
             assert!(foretold.result.is_none() && report.changes != json!({}), "{about}: {foretold:?} {report:?}");
             changed += 1;

@@ -130,7 +130,8 @@ impl Sandbox {
     pub fn serve(&self) -> (String, mpsc::Receiver<String>) {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
-        let (root, (note, requests)) = (self.real("/srv"), mpsc::channel());
+        let root = self.real("/srv");
+        let (note, requests) = mpsc::channel();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let head: String =
@@ -166,7 +167,8 @@ pub fn snapshot(dir: &Path) -> BTreeSet<String> {
         let bytes = if found.is_file() { std::fs::read(&path).expect("a file") } else { Vec::new() };
         let content =
             if bytes.len() > 300 { blake3::hash(&bytes).to_string() } else { bytes.escape_ascii().to_string() };
-        let (name, target) = (path.strip_prefix(dir).expect("within"), path.read_link().unwrap_or_default());
+        let name = path.strip_prefix(dir).expect("within");
+        let target = path.read_link().unwrap_or_default();
         format!("{name:?} {:o} {}:{} {content}{}", found.mode(), found.uid(), found.gid(), target.display())
     };
     host.walk(dir, usize::MAX).expect("a directory").into_iter().map(line).collect()

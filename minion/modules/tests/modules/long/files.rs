@@ -22,7 +22,8 @@ fn salt(base: &Path, seeds: Range<u32>) -> Value {
         (seed.to_string(), json!({module: Value::from_iter(arguments.chain([function.into()]))}))
     };
     // `state.apply` would die of the names that are no UTF-8, when it stores its result.
-    let (high, root) = (Value::from_iter(seeds.map(declare)), base.join("srv"));
+    let high = Value::from_iter(seeds.map(declare));
+    let root = base.join("srv");
     let question = json!({"do": "call", "function": "state.high", "args": [high], "roots": [root], "timeout_s": 900});
     std::fs::write(base.join("question"), format!("{question}\n")).expect("written");
     let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt");
@@ -39,7 +40,8 @@ fn salt(base: &Path, seeds: Range<u32>) -> Value {
 
 /// Why Saltern may differ from Salt in this case, which has not run yet. `ops/docs/reference/states-files.md` lists the same.
 fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
-    let (arguments, said) = (&case.arguments, salts["comment"].as_str().unwrap_or_default());
+    let arguments = &case.arguments;
+    let said = salts["comment"].as_str().unwrap_or_default();
     let path = Path::new(arguments["name"].as_str().expect("a name"));
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let recursed = arguments["recurse"].to_string();
@@ -112,14 +114,18 @@ fn is_dangling(path: &Path) -> bool {
 #[test]
 fn random_file_states_leave_what_stock_salt_leaves() {
     let count: u32 = std::env::var("SALTERN_FILE_CASES").map_or(300, |count| count.parse().expect("a number"));
-    let (mut tally, mut differences) = (BTreeMap::<&str, u32>::new(), Vec::new());
+    let mut tally = BTreeMap::<&str, u32>::new();
+    let mut differences = Vec::new();
     for seeds in (0..count.div_ceil(BATCH)).map(|batch| batch * BATCH..(batch + 1) * BATCH) {
         let [theirs, ours] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
         let results = salt(theirs.path(), seeds.clone());
         for seed in seeds {
-            let (case, salts) = (Case::new(ours.path(), seed), &results[seed.to_string()]);
-            let (excuse, report) = (excuse(&case, salts), case.run(false));
-            let (left, right) = (snapshot(&theirs.path().join(seed.to_string())), snapshot(&case.dir));
+            let case = Case::new(ours.path(), seed);
+            let salts = &results[seed.to_string()];
+            let excuse = excuse(&case, salts);
+            let report = case.run(false);
+            let left = snapshot(&theirs.path().join(seed.to_string()));
+            let right = snapshot(&case.dir);
             let is_equal = left == right && (salts["changes"] == json!({})) == (report.changes == json!({}));
             let verdict = match (salts["result"].as_bool(), report.result) {
                 (Some(false), Some(false)) => Some("refused by both"),

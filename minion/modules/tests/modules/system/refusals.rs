@@ -18,10 +18,8 @@ fn a_missing_program_is_foretold_and_never_taken_for_an_empty_server() {
 #[test]
 fn wrong_arguments_are_refused_with_the_usage() {
     let host = host("Suse", "touch a; echo 'exit 1' > usr/bin/findmnt; touch usr/bin/iptables; chmod +x usr/bin/*");
-    let (grant, tmpfs) = (
-        json!({"user": "a", "grant": "all", "database": "a.*"}),
-        json!({"name": "/a", "device": "a", "fstype": "tmpfs"}),
-    );
+    let grant = json!({"user": "a", "grant": "all", "database": "a.*"});
+    let tmpfs = json!({"name": "/a", "device": "a", "fstype": "tmpfs"});
     for (state, arguments, says) in [
         ("alternatives.set", json!({"name": "--all", "path": "/a"}), "is not valid as name"),
         ("alternatives.install", json!({"link": "a", "path": "/a", "priority": 1}), "is not an absolute path"),

@@ -65,7 +65,8 @@ fn a_stanza_keeps_its_other_suites() {
 
 #[test]
 fn a_repository_is_written_only_with_its_key() {
-    let (host, line) = (debian(""), "deb [signed-by=/etc/apt/keyrings/a.gpg] http://a s main");
+    let host = debian("");
+    let line = "deb [signed-by=/etc/apt/keyrings/a.gpg] http://a s main";
     for (line, more, says) in [
         (line, json!({"key_text": "<html>"}), "is no OpenPGP key"),
         (line, json!({"key_url": "http://a/key", "allow_insecure_key": false}), "key_url is not encrypted"),

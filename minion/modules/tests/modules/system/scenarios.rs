@@ -30,7 +30,8 @@ pub fn tell(provider: &str, recording: Option<&str>) -> String {
 }
 
 fn packages(host: &Sandbox) {
-    let (came, went) = (|new| json!({"old": "", "new": new}), |old| json!({"old": old, "new": ""}));
+    let came = |new| json!({"old": "", "new": new});
+    let went = |old| json!({"old": old, "new": ""});
     assert_eq!(
         host.converges("pkg.installed", json!({"name": "alpha", "version": "<2"})),
         json!({"alpha": came("1.0-1")})
@@ -201,7 +202,8 @@ fn versions_are_ordered_as_each_package_manager_documents_it() {
         ("RedHat", "1~a 1 1^a 1a 1.2-1 1.2-2 1.10 1:0"),
         ("Arch", "1.0a 1.0rc 1.0 1.0.a 1.0.1 1:0"),
     ] {
-        let (host, versions) = (host(os_family, ""), Vec::from_iter(ascending.split(' ').enumerate()));
+        let host = host(os_family, "");
+        let versions = Vec::from_iter(ascending.split(' ').enumerate());
         for ((at, left), (other, right)) in versions.iter().flat_map(|one| versions.iter().map(move |two| (one, two))) {
             assert_eq!(host.call(&format!("pkg.version_cmp {left} {right}")), at.cmp(other) as i8, "{left} {right}");
         }

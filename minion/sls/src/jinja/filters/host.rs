@@ -63,7 +63,8 @@ fn pick<T: Clone>(host: &dyn Host, items: &[T]) -> Option<T> {
 
 /// Now, seconds since 1970, or a written date.
 fn moment(now: Zoned, value: &Value) -> std::result::Result<Zoned, jiff::Error> {
-    let (written, zone) = (text(value), now.time_zone().clone());
+    let written = text(value);
+    let zone = now.time_zone().clone();
     match written.parse::<f64>() {
         Ok(seconds) => Ok(Timestamp::from_microsecond((seconds * 1e6) as i64)?.to_zoned(zone)),
         Err(_) if value.is_none() || written == "now" => Ok(now),

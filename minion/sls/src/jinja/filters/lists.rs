@@ -37,7 +37,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(List::value(out))
     });
     filter(environment, &["zip_longest"], |value, arguments| {
-        let (left, right) = (iterate(&value)?, iterate(&arguments.get(0, "other").unwrap_or_default())?);
+        let left = iterate(&value)?;
+        let right = iterate(&arguments.get(0, "other").unwrap_or_default())?;
         let fill = arguments.get(NAMED, "fillvalue").unwrap_or(Value::from(()));
         let item = |list: &[Value], place: usize| list.get(place).unwrap_or(&fill).clone();
         Ok((0..left.len().max(right.len())).map(|place| tuple([item(&left, place), item(&right, place)])).collect())

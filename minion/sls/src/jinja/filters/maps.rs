@@ -43,8 +43,10 @@ fn joined(old: Option<Value>, new: Vec<Value>) -> Result {
 
 /// Replaces the value at a path in place, and makes the maps on the way.
 fn change(root: Value, arguments: &Arguments, work: fn(Option<Value>, Value) -> Result) -> Result {
-    let (path, delimiter) = (arguments.text(0, "keys")?, arguments.delimiter(2));
-    let (mut keys, mut at) = (path.split(&delimiter).peekable(), root.clone());
+    let path = arguments.text(0, "keys")?;
+    let delimiter = arguments.delimiter(2);
+    let mut keys = path.split(&delimiter).peekable();
+    let mut at = root.clone();
     while let Some(key) = keys.next() {
         let map = at
             .downcast_object::<Map>()

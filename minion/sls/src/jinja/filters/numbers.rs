@@ -29,7 +29,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["round"], |value, arguments| {
         let method = arguments.get(1, "method").map_or_else(|| "common".into(), |method| text(&method));
         let precision = arguments.get(0, "precision").map_or(Ok(0), u8::try_from)?;
-        let (number, scale) = (f64::try_from(value.clone())?, 10f64.powi(precision.into()));
+        let number = f64::try_from(value.clone())?;
+        let scale = 10f64.powi(precision.into());
         Ok(match method.as_str() {
             "ceil" => ((number * scale).ceil() / scale).into(),
             "floor" => ((number * scale).floor() / scale).into(),

@@ -20,10 +20,12 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["regex_search"], |value, arguments| groups(&value, arguments, ""));
     filter(environment, &["regex_match"], |value, arguments| groups(&value, arguments, r"\A"));
     filter(environment, &["regex_replace"], |value, arguments| {
-        let (regex, subject) = (compiled(arguments, 2, "")?, text(&value));
+        let regex = compiled(arguments, 2, "")?;
+        let subject = text(&value);
         let unescape = |part: &str| part.replace(r"\n", "\n").replace(r"\t", "\t").replace(r"\r", "\r");
         let template = arguments.text(1, "val")?.split(r"\\").map(unescape).collect::<Vec<_>>().join(r"\\");
-        let (mut out, mut done) = (String::new(), 0);
+        let mut out = String::new();
+        let mut done = 0;
         for found in regex.captures_iter(subject.as_str()) {
             let found = found.map_err(|cause| error(cause.to_string()))?;
             let Some(whole) = found.get(0) else { continue };
@@ -62,7 +64,9 @@ fn compiled(arguments: &Arguments, flags_place: usize, anchor: &str) -> Result<R
 
 /// Python's syntax in that of `fancy_regex`: `$` also matches before a last line break, and classes do not nest.
 fn translate(pattern: &str) -> String {
-    let (mut out, mut letters, mut in_class) = (String::new(), pattern.chars().peekable(), false);
+    let mut out = String::new();
+    let mut letters = pattern.chars().peekable();
+    let mut in_class = false;
     while let Some(letter) = letters.next() {
         match (letter, in_class) {
             ('\\', _) => match letters.next() {

@@ -20,14 +20,16 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
     filter(environment, &["replace"], |value, arguments| {
         let part = |place, name| arguments.get(place, name).map(|part| text(&part)).unwrap_or_default();
-        let (old, new) = (part(0, "old"), part(1, "new"));
+        let old = part(0, "old");
+        let new = part(1, "new");
         let count = arguments.number(2, "count", usize::MAX);
         Ok(text(&value).replacen(&old, &new, count).into())
     });
     filter(environment, &["indent"], |value, arguments| {
         let content = value.as_str().ok_or_else(|| error("only text can be indented"))?.replace("\r\n", "\n");
         let width = arguments.get(0, "width").unwrap_or_else(|| 4.into());
-        let (first, blank) = (arguments.given(1, "first").is_some(), arguments.given(2, "blank").is_some());
+        let first = arguments.given(1, "first").is_some();
+        let blank = arguments.given(2, "blank").is_some();
         let space = width.as_str().map_or_else(|| " ".repeat(width.as_usize().unwrap_or(4)), str::to_owned);
         let lines = content.split('\n').enumerate().map(|(index, line)| {
             let bare = if index == 0 { !first } else { line.is_empty() && !blank };

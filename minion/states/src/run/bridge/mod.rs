@@ -105,7 +105,8 @@ impl Sources {
 
     /// One request, with the pillar of the run.
     pub(super) fn ask_salt(&self, request: &Request<'_>) -> Result<Value, FunctionError> {
-        let (renderer, is_stale) = (self.renderer()?, self.bridged.progress.borrow_mut().take_stale());
+        let renderer = self.renderer()?;
+        let is_stale = self.bridged.progress.borrow_mut().take_stale();
         if is_stale {
             self.ask_salt_for(renderer.minion(), &Request::Reload)?;
         }

@@ -32,7 +32,8 @@ impl Engine {
         if let Some(state) = states.first().filter(|_| self.host.root().parent().is_some()) {
             return Err(failed(format!("{}: stock Salt would change / instead of state_root", state.place)));
         }
-        let (lowstate, bridged) = (low.states().map(chunk).collect(), states.iter().copied().map(key).collect());
+        let lowstate = low.states().map(chunk).collect();
+        let bridged = states.iter().copied().map(key).collect();
         self.sources.bridged.progress.replace(Progress { lowstate, bridged, ..Progress::default() });
         self.tell_progress()
     }

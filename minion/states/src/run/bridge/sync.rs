@@ -50,11 +50,13 @@ impl Engine {
 impl Sources {
     /// `saltutil.sync_KIND`: names what has changed since it was last called.
     pub(in crate::run) fn sync(&self, kind: &str) -> Outcomes {
-        let (named, known) = (self.environment(), self.files().environments());
+        let named = self.environment();
+        let known = self.files().environments();
         if let Some(environment) = named.split(',').find(|name| *name != BASE && !known.iter().any(|one| one == name)) {
             return Err(failed(format!("there is no environment '{environment}': name one of {known:?}")));
         }
-        let (own, mut synced) = (self.own_python()?, self.dir().map(SYNCED).unwrap_or_default());
+        let own = self.own_python()?;
+        let mut synced = self.dir().map(SYNCED).unwrap_or_default();
         let mut changed = Map::new();
         for dir in OwnPython::DIRS.into_iter().filter(|dir| kind == "all" || dir[1..] == *kind) {
             let latest: BTreeMap<_, _> = own.files.iter().map(|(environment, path)| (path, environment)).collect();
@@ -78,13 +80,15 @@ impl Sources {
 
     /// All grains, if those of the tree are not the ones that this call began with. By then the masters have them.
     fn sync_grains(&self) -> Result<Option<Map>, FunctionError> {
-        let (context, salt) = (&self.templates.context, &self.settings.salt);
+        let context = &self.templates.context;
+        let salt = &self.settings.salt;
         let kept = self.dir().map(grains::OF_TREE).unwrap_or_default();
         let module = if salt.bridge { self.own_python()?.grains() } else { None };
         if module.is_none() && kept.is_empty() {
             return Ok(None);
         }
-        let (mut facts, set) = (grains::host_facts(), self.dir().grains().unwrap_or_default());
+        let mut facts = grains::host_facts();
+        let set = self.dir().grains().unwrap_or_default();
         let merged = |facts: &Map| grains::merged(&context.id, facts, &salt.grains, &set);
         // A module must not see what it gave the last time: one that adds to a list would add again.
         let found = module.map(|place| self.run_grains(&place, &merged(&facts))).transpose()?.unwrap_or_default();

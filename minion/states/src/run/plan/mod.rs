@@ -61,7 +61,8 @@ impl Engine {
     }
 
     fn plan(&self, low: Low, lock: Option<&RunLock>) -> Returned {
-        let (states, mut observer) = (self.digest_of(&low), Observer::new(self, None));
+        let states = self.digest_of(&low);
+        let mut observer = Observer::new(self, None);
         let (mut returned, run) = self.apply(low, lock, true, &mut observer);
         let applied = Applied::load(&self.data_dir);
         for finished in run.finished() {
@@ -91,7 +92,8 @@ impl Engine {
             return Err("the master gave an answer to another question".into());
         };
         let planned: Vec<Hash> = planned.iter().filter_map(|text| Hash::parse(text)).collect();
-        let (states, mut observer) = (self.digest_of(&low), Observer::new(self, None));
+        let states = self.digest_of(&low);
+        let mut observer = Observer::new(self, None);
         if planned.iter().any(|hash| hash.run != states) {
             return Err(format!(
                 "{REFUSED}the tree now gives this minion other states than in the plan; make a new plan"
@@ -123,7 +125,8 @@ impl Engine {
     }
 
     fn apply_and_remember(&self, low: Low, lock: Option<&RunLock>, guard: Option<Guard>) -> Returned {
-        let (test, mut observer) = (self.sources.option("test") == true, Observer::new(self, guard));
+        let test = self.sources.option("test") == true;
+        let mut observer = Observer::new(self, guard);
         let (returned, run) = self.apply(low, lock, test, &mut observer);
         if !test {
             let states = run.finished().iter().map(|finished| (finished, observer.of(&finished.state)));
@@ -164,7 +167,10 @@ impl<'a> Observer<'a> {
     }
 
     fn observe(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
-        let (engine, state, test, reacted) = (self.engine, call.state.clone(), call.test, call.changed.is_some());
+        let engine = self.engine;
+        let state = call.state.clone();
+        let test = call.test;
+        let reacted = call.changed.is_some();
         let mut inputs = Inputs::of_arguments(engine.key(), &call.arguments);
         let report = engine.tree.record(&mut inputs, || engine.call_state(call))?;
         let overwritten = if test { self.overwritten(&state, &report) } else { None };
@@ -173,7 +179,8 @@ impl<'a> Observer<'a> {
     }
 
     fn overwritten(&self, state: &State, look: &StateResult) -> Option<Digest> {
-        let (key, changes) = (self.engine.key(), look.changes.as_object()?);
+        let key = self.engine.key();
+        let changes = look.changes.as_object()?;
         let has_any = |names: &[&str]| names.iter().any(|name| changes.contains_key(*name));
         if state.module != "file" || has_any(&["newfile", "pending"]) {
             return None;
@@ -189,7 +196,8 @@ impl<'a> Observer<'a> {
     }
 
     fn hash(&self, run: Digest, Finished { state, report, .. }: &Finished) -> Hash {
-        let (key, observed) = (self.engine.key(), self.of(state));
+        let key = self.engine.key();
+        let observed = self.of(state);
         let found = json!([report.result, report.changes, report.comment, observed.overwritten]);
         Hash {
             run,

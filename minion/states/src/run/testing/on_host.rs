@@ -14,7 +14,8 @@ impl Engine {
         let names: BTreeSet<String> =
             args.texts("mods")?.join(",").split_terminator(',').map(|name| name.trim().into()).collect();
         let selection = if names.is_empty() { self.sls_of_highstate(args)? } else { self.sls_with_tests(names)? };
-        let (mut passed, mut failures) = (Vec::new(), Vec::new());
+        let mut passed = Vec::new();
+        let mut failures = Vec::new();
         for (environment, names) in &selection {
             let files = self.test_files(environment).map_err(failed)?;
             for path in files.iter().filter(|path| names.contains(&sls_of(path))) {

@@ -106,7 +106,8 @@ async fn carry_out(
     // One that is refused is asked for all the same: the master's own words, with their exit code, are the answer.
     let mut answer = make(&mut request, plan, session).await?;
     let first = answer.plan.clone();
-    let (mut told, mut looks) = (None, 0);
+    let mut told = None;
+    let mut looks = 0;
     while !answer.complete && !arguments.no_wait && looks < LOOKS_MAX {
         looks += 1;
         if answer.waits_for != told {
@@ -158,7 +159,8 @@ fn text_of(plan: &MemberPlan) -> String {
         let _ = writeln!(out, "  {}. {step}", number + 1);
     }
     if plan.refused.is_none() && !plan.steps.is_empty() && plan.voters.0 != plan.voters.1 {
-        let (before, after) = (&plan.voters.0, &plan.voters.1);
+        let before = &plan.voters.0;
+        let after = &plan.voters.1;
         let (bears, then) = plan.tolerance;
         let _ = writeln!(
             out,

@@ -185,7 +185,8 @@ fn part_of(member: &MemberStatus) -> String {
 fn catching_up(member: &MemberStatus) -> Option<(u64, String)> {
     /// So few are sent within a moment.
     const FEW: u64 = 500;
-    let (last, lag) = (member.last_log?, member.lag.filter(|lag| *lag > FEW)?);
+    let last = member.last_log?;
+    let lag = member.lag.filter(|lag| *lag > FEW)?;
     if !matches!(member.role.as_str(), "joining" | "learner") {
         return None;
     }

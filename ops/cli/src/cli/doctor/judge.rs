@@ -185,7 +185,8 @@ fn member(member: &MemberStatus) -> Finding {
 }
 
 fn revisions(member: &MemberStatus) -> Option<Finding> {
-    let (name, files) = (&member.name, member.files.as_ref()?);
+    let name = &member.name;
+    let files = member.files.as_ref()?;
     let text = format!("it {files}");
     Some(if files.lost > 0 {
         Finding::error("revisions", name, text, "bring back a master that has them, or push the same files again")

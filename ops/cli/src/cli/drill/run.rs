@@ -134,7 +134,8 @@ async fn prepare(
         return Err(CliError::Usage(format!("--sacrifice {name}: no minion of this name is accepted")));
     }
     let canaries = canaries(&scenario, arguments, connected, seed)?;
-    let (plan, floor) = (plan(&scenario, &scene), Floor::of(&scenario, &scene));
+    let plan = plan(&scenario, &scene);
+    let floor = Floor::of(&scenario, &scene);
     let forecast = if plan.offline.is_empty() {
         None
     } else {
@@ -228,7 +229,8 @@ async fn perform(
         first_value: wall_us,
         clock: Arc::clone(clock),
     };
-    let (began, interrupted) = (clock.monotonic(), CancellationToken::new());
+    let began = clock.monotonic();
+    let interrupted = CancellationToken::new();
     // From here on no signal ends this program before everything is undone.
     let listening = tokio::spawn(listen(asked_to_end(), interrupted.clone()));
     conduct.begin().await?;
@@ -270,7 +272,8 @@ async fn perform(
 
 /// Has every master keep the report, so that it is read where people look. What a master does not take is in the directory.
 async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
-    let (path, brief) = (format!("/v1/drills/{}", report.name()), report.brief());
+    let path = format!("/v1/drills/{}", report.name());
+    let brief = report.brief();
     for name in clients.names() {
         let mut client = clients.client(&name);
         if let Err(error) = within(ANSWER_WITHIN, client.post::<_, ReportSummary>(&path, &brief)).await {

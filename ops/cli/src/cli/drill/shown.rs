@@ -60,7 +60,8 @@ pub(in crate::cli) struct Planned {
 impl Planned {
     /// For people.
     pub fn text(&self) -> String {
-        let (plan, scenario) = (&self.plan, &self.scenario);
+        let plan = &self.plan;
+        let scenario = &self.scenario;
         let head = |text: &str| style::paint(HEAD, text);
         let mut out = format!("{} ({}) on the cluster {}\n", head(&scenario.title), scenario.id, self.cluster);
         let mut say = |what: &str, words: String| {
@@ -91,7 +92,8 @@ impl Planned {
         }
         let minions = scenario.objectives.minion_gap_p99_ms.map(|ms| format!(", minion gap p99 ≤ {}", human_millis(ms)));
         let gap = human_millis(scenario.objectives.write_gap_ms);
-        let (lost, duplicated) = (scenario.objectives.lost, scenario.objectives.duplicated);
+        let lost = scenario.objectives.lost;
+        let duplicated = scenario.objectives.duplicated;
         say(
             "objectives",
             format!("write gap ≤ {gap}{}, lost ≤ {lost}, duplicated ≤ {duplicated}", minions.unwrap_or_default()),
@@ -138,7 +140,8 @@ impl Page for Shown {
     }
 
     fn nested(&self) -> String {
-        let (report, findings) = (&self.0, &self.0.findings);
+        let report = &self.0;
+        let findings = &self.0.findings;
         let colour = match findings.verdict {
             Verdict::Pass => TEXT,
             Verdict::Missed => BAD,

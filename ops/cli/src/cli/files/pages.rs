@@ -56,7 +56,8 @@ impl Page for Environments {
         let mut table = Table::new(&["TREE", "ENVIRONMENT", "REVISION", "SINCE", "SOURCES", "MASTERS"]);
         for EnvironmentView { tree, name, current, masters } in &self.0 {
             let kinds: Vec<_> = current.sources.iter().map(|source| source.kind.as_str()).collect();
-            let (revision, since) = (current.commit.short(), current.time.to_string());
+            let revision = current.commit.short();
+            let since = current.time.to_string();
             table.row([tree.to_string(), name.to_string(), revision, since, kinds.join(","), masters.join(",")]);
         }
         table

@@ -106,7 +106,8 @@ impl Push {
             .screen
             .progress(&format!("sending {kib} KiB to {}, and from there to a majority", session.client.server()))?;
         let (body, writer) = tokio::io::duplex(BUFFER_BYTES);
-        let (push, mut writer) = (Arc::clone(self), BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(writer)));
+        let push = Arc::clone(self);
+        let mut writer = BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(writer));
         let reading = tokio::task::spawn_blocking(move || {
             let written = push.dir.write_objects(&push.hashed, &missing, &mut writer);
             drop(writer);

@@ -114,7 +114,8 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
 /// `connected 9,812 of 10,000 (5/5 masters)`.
 fn coverage(list: &MinionList) -> String {
     let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
-    let (connected, all) = (thousands(connected), thousands(list.minions.len()));
+    let connected = thousands(connected);
+    let all = thousands(list.minions.len());
     format!("connected {connected} of {all} ({}/{} masters)", list.masters_heard, list.masters_all)
 }
 

@@ -118,7 +118,9 @@ impl MoveReport {
 
     /// `moved 3 of 5 minions, 1 was there already, 1 stayed`.
     fn summary(&self) -> String {
-        let (moved, there, stayed) = (self.moved.len(), self.unchanged.len(), self.stayed.len());
+        let moved = self.moved.len();
+        let there = self.unchanged.len();
+        let stayed = self.stayed.len();
         let all = moved + there + stayed;
         let mut out = format!("moved {moved} of {all} minion{}", if all == 1 { "" } else { "s" });
         if there > 0 {

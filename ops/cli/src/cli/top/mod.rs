@@ -105,7 +105,9 @@ async fn pressed_leave(terminal: &mut Terminal) {
 /// Asks a master for everything on the screen.
 async fn look(session: &mut Session) -> Result<Sight, CliError> {
     let answer = session.client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
-    let (as_of, master, stale_ms) = (answer.as_of, answer.master.clone(), answer.stale_ms);
+    let as_of = answer.as_of;
+    let master = answer.master.clone();
+    let stale_ms = answer.stale_ms;
     let newest = session.client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS_LOOKED}")).await?.value;
     let active = session.client.get::<JobPage>("/v1/jobs", "active=true&limit=1000").await?.value;
     Ok(Sight {

@@ -44,7 +44,8 @@ struct Listening {
 
 impl Listening {
     async fn run(mut self, session: &mut Session) -> Result<u8, CliError> {
-        let (mut failed, mut last) = (0, None::<String>);
+        let mut failed = 0;
+        let mut last = None::<String>;
         loop {
             let opened = session.client.events("/v1/events", "", last.clone()).await;
             let mut events = match opened {

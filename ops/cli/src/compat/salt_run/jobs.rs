@@ -70,7 +70,8 @@ async fn list(mut given: Given, session: &mut Session) -> Result<Value, CliError
     let count = given.number("count")?.and_then(|count| usize::try_from(count).ok()).unwrap_or(JOBS_MAX);
     let mut time = |name| given.named(name).map(|text| lookup::time(&text)).transpose().map_err(CliError::Usage);
     let filter = JobFilter { since: time("start_time")?, until: time("end_time")?, ..JobFilter::default() };
-    let (function, target) = (search(&mut given, "search_function"), search(&mut given, "search_target"));
+    let function = search(&mut given, "search_function");
+    let target = search(&mut given, "search_target");
     given.end()?;
     let wanted = |job: &JobSummary| function(&job.function) && list_items(&job.target.expression).any(&target);
     let jobs = lookup::jobs(&filter, wanted, count.min(JOBS_MAX), session).await?.jobs;

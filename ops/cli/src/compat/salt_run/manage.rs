@@ -73,7 +73,8 @@ fn versions(minions: &[&MinionView]) -> Value {
 
 /// `mine.get TARGET FUNCTION`.
 pub async fn mine(mut given: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
-    let (target, function) = (given.need("tgt")?, given.need("fun")?);
+    let target = given.need("tgt")?;
+    let function = given.need("fun")?;
     let kind = given.take("tgt_type").unwrap_or_else(|| "glob".into());
     given.end()?;
     let named = Target { kind: TargetKind::named(&kind).unwrap_or_default(), expression: target.clone() };

@@ -85,7 +85,8 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
     let states = site
         .states(&format!("salt-call state.apply unruly pillar='{}'", json!({"deeds": deeds.map(|(deed, _)| deed)})), 1);
     for (number, (deed, said)) in deeds.into_iter().enumerate() {
-        let (own, next) = (&states[2 * number], &states[2 * number + 1]);
+        let own = &states[2 * number];
+        let next = &states[2 * number + 1];
         assert!(own["result"] == (deed == "prints") && own["comment"].to_string().contains(said), "{own:#}");
         assert!(next["result"] == true && next["comment"] == format!("{} of 25", 2 * number + 1), "{next:#}");
     }

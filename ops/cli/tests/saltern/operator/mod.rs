@@ -46,7 +46,8 @@ impl World {
 
 /// What a command printed, both streams, for messages.
 fn said(output: &Output) -> String {
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     format!("exit {:?}\nstdout: {out}\nstderr: {err}", output.status.code())
 }
 
@@ -179,7 +180,8 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
 /// directory of its reports.
 fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
     let dir = &world.cluster.fleet.masters[0].dir;
-    let (scenario, reports) = (dir.join("short.yaml"), dir.join("reports").display().to_string());
+    let scenario = dir.join("short.yaml");
+    let reports = dir.join("reports").display().to_string();
     std::fs::write(&scenario, SHORT_DRILL)?;
     let scenario = scenario.display().to_string();
     let servers = world.cluster.fleet.server_list();

@@ -213,7 +213,8 @@ fn refused(world: &World, (line, headers, body, (status, code, part)): Case<'_>)
 
 /// A master whose ports another one has says which, and ends.
 fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
-    let (fleet, dir) = (&world.cluster.fleet, tempfile::tempdir()?);
+    let fleet = &world.cluster.fleet;
+    let dir = tempfile::tempdir()?;
     let data = |api_port: u16| dir.path().join(format!("data-{api_port}"));
     let run = |api_port: u16| {
         let mut command = std::process::Command::new(&fleet.binaries().master);
@@ -225,7 +226,8 @@ fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
         (fleet.ports().api, "; choose another api_port or interface"),
         (free, "; is another master running, or the port used by another program?"),
     ] {
-        let (root_key, secret) = (data(api_port).with_extension("root"), fleet.root_key()[3].clone());
+        let root_key = data(api_port).with_extension("root");
+        let secret = fleet.root_key()[3].clone();
         let mut init = std::process::Command::new(&fleet.binaries().master);
         init.arg("init").arg("--root-key").arg(root_key).args(["--passphrase-file", &secret]);
         init.arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data(api_port));

@@ -18,7 +18,9 @@ fn is_ours(word: &str) -> bool {
 /// A line of shell as commands of words: quotes are taken off, and a command ends at `|`, `;`, `&` or a redirection.
 fn commands(line: &str) -> Vec<Vec<String>> {
     let mut found = vec![Vec::new()];
-    let (mut word, mut begun, mut quote) = (String::new(), false, None);
+    let mut word = String::new();
+    let mut begun = false;
+    let mut quote = None;
     let mut chars = line.chars().peekable();
     while let Some(c) = chars.next() {
         match (quote, c) {
@@ -88,7 +90,9 @@ fn commands(line: &str) -> Vec<Vec<String>> {
 /// The lines of shell in a document, with the number of each; lines that end in a backslash go on.
 fn shell_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
-    let (mut inside, mut heredoc, mut goes_on) = (false, false, false);
+    let mut inside = false;
+    let mut heredoc = false;
+    let mut goes_on = false;
     for (number, line) in text.lines().enumerate() {
         if line.starts_with("```") {
             inside = line == "```sh";
@@ -139,7 +143,8 @@ fn documents() -> Vec<PathBuf> {
 
 #[test]
 fn every_command_in_the_documents_is_known() {
-    let (mut wrong, mut looked) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut looked = 0;
     for document in documents() {
         let text = std::fs::read_to_string(&document).expect("a document");
         let name = document.file_name().unwrap_or_default().to_string_lossy().into_owned();

@@ -150,7 +150,8 @@ fn literal(code: &str) -> Option<String> {
 
 /// Parts of a message between what is filled in.
 fn parts(message: &str) -> Vec<String> {
-    let (mut parts, mut depth) = (vec![String::new()], 0);
+    let mut parts = vec![String::new()];
+    let mut depth = 0;
     for c in message.chars() {
         match c {
             '{' => depth += 1,
@@ -232,7 +233,9 @@ impl Said {
 
 #[test]
 fn every_message_is_provoked_or_listed() {
-    let (mut files, mut tests, mut found) = (Vec::new(), String::new(), BTreeMap::new());
+    let mut files = Vec::new();
+    let mut tests = String::new();
+    let mut found = BTreeMap::new();
     CODE.iter().for_each(|dir| sources(&root().join(dir), &mut files));
     for file in &files {
         let (code, test) = halves(file);

@@ -28,6 +28,7 @@ fn path() -> String {
 
 /// Both streams, for messages.
 fn said(output: &Output) -> String {
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     format!("exit {:?}\n{out}{err}", output.status.code())
 }

@@ -163,7 +163,8 @@ fn library_for_others(scratch: &Path) -> Option<PathBuf> {
     let program = scratch.join("usr/bin/saltern-master").display().to_string();
     let libraries = said(&run("ldd", &[&program]));
     let from = libraries.split_whitespace().find(|word| word.starts_with('/') && word.contains("/librocksdb.so"))?;
-    let (from, to) = (Path::new(from).parent()?.display().to_string(), scratch.join("library"));
+    let from = Path::new(from).parent()?.display().to_string();
+    let to = scratch.join("library");
     let output = run("cp", &["-r", &from, &to.display().to_string()]);
     assert!(output.status.success(), "{}", said(&output));
     Some(to)
@@ -209,7 +210,8 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
     assert!(needs.contains("libc.so") && !needs.contains("rocksdb") && !needs.contains("RUNPATH"), "{needs}");
     let home = tempfile::tempdir().expect("a directory");
     let data = home.path().join("m1").display().to_string();
-    let (secret, root_key) = (home.path().join("passphrase"), home.path().join("root.key").display().to_string());
+    let secret = home.path().join("passphrase");
+    let root_key = home.path().join("root.key").display().to_string();
     std::fs::write(&secret, "correct horse battery").expect("written");
     let safe = ["--root-key", &root_key, "--passphrase-file", &secret.display().to_string()];
     let bootstrapped = run(&program, &[&["init", "--id", "m1", "--data-dir", &data], &safe[..]].concat());

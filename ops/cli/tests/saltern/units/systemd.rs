@@ -31,7 +31,8 @@ fn units_name_programs_that_are_built_and_commands_that_they_have() {
 
 #[test]
 fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
-    let (master, minion) = (unit("saltern-master.service"), unit("saltern-minion.service"));
+    let master = unit("saltern-master.service");
+    let minion = unit("saltern-minion.service");
     for text in [&master, &minion] {
         assert_eq!(values(text, "Type"), ["notify"]);
         assert_eq!(values(text, "WatchdogSec").len(), 1);

@@ -54,7 +54,9 @@ impl Fault {
 
 /// Rounds of one fault at the master with the most minions.
 pub async fn measure(arguments: &Arguments, testbed: &mut Testbed, fault: Fault) -> anyhow::Result<()> {
-    let (mut gaps, mut lasts, mut drains) = (Vec::new(), Vec::new(), Vec::new());
+    let mut gaps = Vec::new();
+    let mut lasts = Vec::new();
+    let mut drains = Vec::new();
     let mut orphans = 0;
     let mut tried = 0.0_f64;
     for round in 1..=arguments.rounds() {
@@ -182,7 +184,8 @@ async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Res
 
 /// Waits until all of `own` work through another master than `name`, and gives what happened meanwhile.
 async fn until_moved(testbed: &mut Testbed, name: &str, own: &[String]) -> anyhow::Result<Vec<Moved>> {
-    let (mut all, began) = (Vec::new(), testbed.clock.monotonic());
+    let mut all = Vec::new();
+    let began = testbed.clock.monotonic();
     loop {
         all.extend(testbed.moved());
         let mut now: BTreeMap<&str, Option<&str>> = BTreeMap::new();

@@ -15,7 +15,8 @@ pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     let others = (0..MASTERS).filter(|other| *other != number);
     let peers = others.map(|other| testbed.cluster.fleet.masters[other].name.clone()).collect();
     let fault = Fault::Cut { peers, direction: Direction::Both, minions: true };
-    let (drill, title) = (DRILL.to_owned(), "a black-holed master".to_owned());
+    let drill = DRILL.to_owned();
+    let title = "a black-holed master".to_owned();
     ask(testbed, number, &DrillRequest::Begin { drill: drill.clone(), title, lease_ms: LEASE_MS_MAX }).await?;
     ask(testbed, number, &DrillRequest::Inject { drill, fault, duration_ms: LEASE_MS_MAX }).await
 }

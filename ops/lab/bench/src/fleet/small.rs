@@ -53,7 +53,8 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
     put("minion_rss_mib".into(), percentile(held.map(|kib| kib as f64 / 1024.0).collect(), 50), "MiB");
     for count in TARGETS {
         eprintln!("… saltern run to {count}");
-        let (server, program) = (cluster.fleet.server_list(), cluster.fleet.binaries().cli.clone());
+        let server = cluster.fleet.server_list();
+        let program = cluster.fleet.binaries().cli.clone();
         let mut walls = Vec::new();
         for _ in 0..RUNS {
             let mut command = Command::new(&program);

@@ -145,7 +145,9 @@ impl Testbed {
     /// Waits until the standby sessions are up, as far as there is room for them, and no minion changes its master any more: until for a
     /// while neither has happened.
     pub async fn settle(&mut self) -> anyhow::Result<()> {
-        let (mut most, mut quiet, began) = (0, 0, self.clock.monotonic());
+        let mut most = 0;
+        let mut quiet = 0;
+        let began = self.clock.monotonic();
         while quiet < SETTLED_LOOKS && self.clock.monotonic().saturating_sub(began) < PATIENCE {
             let figures = self.swarm.figures().await?;
             let is_quiet = self.moved().is_empty() && figures.standby <= most;

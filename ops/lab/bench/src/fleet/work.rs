@@ -138,7 +138,8 @@ pub async fn ping(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resul
     eprintln!("… test.ping to {} minions", testbed.minions);
     testbed.settle().await?;
     let calm = Calm::begin(testbed).await?;
-    let (mut client, mut walls) = (testbed.client(), Vec::new());
+    let mut client = testbed.client();
+    let mut walls = Vec::new();
     for _ in 0..arguments.repeats() {
         let began = testbed.clock.monotonic();
         let jid = jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await?.jid;
@@ -180,7 +181,8 @@ async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
 /// From the submission of a job for all until the last minion runs it.
 pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… publishing to {} minions", testbed.minions);
-    let (mut client, mut walls) = (testbed.client(), Vec::new());
+    let mut client = testbed.client();
+    let mut walls = Vec::new();
     for round in 0..arguments.repeats() {
         let name = format!("publish-{round}");
         let job = jobs::for_all("test.echo", &[serde_json::json!(format!("mark:{name}"))]);
@@ -231,7 +233,8 @@ pub async fn submit_and_wait(
     let began = clock.monotonic();
     let mut submitters = JoinSet::new();
     for number in 0..SUBMITTERS {
-        let (mut client, job) = (cluster.client(number % MASTERS), job.clone());
+        let mut client = cluster.client(number % MASTERS);
+        let job = job.clone();
         let own = (count + SUBMITTERS - 1 - number) / SUBMITTERS;
         submitters.spawn(async move {
             for _ in 0..own {

@@ -68,7 +68,8 @@ impl Etcd {
         within: Duration,
         clock: &(impl Clock + Clone + 'static),
     ) -> anyhow::Result<f64> {
-        let (port, value) = (self.leader, base64_of(VALUE_BYTES));
+        let port = self.leader;
+        let value = base64_of(VALUE_BYTES);
         rate(writers, within, clock, |number| {
             // The key's name in base64 is its own: any letters are.
             let put = json!({ "key": format!("bench{number:07}"), "value": value }).to_string();
@@ -128,10 +129,13 @@ impl Gateway {
     }
 
     async fn post(&mut self, path: &str, body: &str) -> anyhow::Result<Vec<u8>> {
-        let (port, len) = (self.port, body.len());
+        let port = self.port;
+        let len = body.len();
         let request = format!("POST {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nContent-Length: {len}\r\n\r\n{body}");
         self.stream.get_mut().write_all(request.as_bytes()).await?;
-        let (mut len, mut good, mut line) = (None, false, String::new());
+        let mut len = None;
+        let mut good = false;
+        let mut line = String::new();
         loop {
             line.clear();
             anyhow::ensure!(self.stream.read_line(&mut line).await? > 0, "etcd closed the connection");

@@ -21,7 +21,8 @@ pub async fn fdatasync_per_s(
 ) -> anyhow::Result<f64> {
     let mut running = tokio::task::JoinSet::new();
     for number in 0..loops {
-        let (path, clock) = (dir.join(format!("limit-{number}")), clock.clone());
+        let path = dir.join(format!("limit-{number}"));
+        let clock = clock.clone();
         running.spawn_blocking(move || one_loop(&path, within, &clock));
     }
     let mut sum = 0.0;

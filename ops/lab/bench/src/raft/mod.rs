@@ -227,7 +227,8 @@ impl Run<'_> {
         self.put("fdatasync_per_s", limit, "syncs/s");
         for writers in self.arguments.writers() {
             eprintln!("… single writes by {writers}");
-            let (before, threads) = (group.processor_us(), group.threads());
+            let before = group.processor_us();
+            let threads = group.threads();
             let said = self.load(group, "single", writers).await?;
             let used = (group.processor_us() - before) / said.number("count")?;
             let rate = rate(&said)?;
@@ -261,7 +262,8 @@ impl Run<'_> {
         eprintln!("… returns by {writers}");
         let owed = self.arguments.within().as_millis() as u64 * RETURNS_PER_MS;
         group.leader().await?.ask(json!({ "do": "lay_in", "returns": owed }), ASK_WITHIN).await?;
-        let (before, used_before) = (group.written(), group.processor_us());
+        let before = group.written();
+        let used_before = group.processor_us();
         let said = self.load(group, "batched", writers).await?;
         let used = (group.processor_us() - used_before) / said.number("count")?;
         self.put(format!("writes_batched_{writers}"), rate(&said)?, "returns/s");

@@ -61,7 +61,8 @@ impl Nats {
     ) -> anyhow::Result<f64> {
         let port = self.port;
         rate(writers, within, clock, |number| async move {
-            let (subject, value) = (format!("bench.{number}"), "x".repeat(VALUE_BYTES));
+            let subject = format!("bench.{number}");
+            let value = "x".repeat(VALUE_BYTES);
             Ok(Publishing { connection: Connection::open(port).await?, subject, value })
         })
         .await

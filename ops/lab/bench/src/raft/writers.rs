@@ -24,7 +24,8 @@ where
     let started = clock.monotonic();
     let mut tasks = JoinSet::new();
     for number in 0..writers {
-        let (opening, clock) = (open(number), clock.clone());
+        let opening = open(number);
+        let clock = clock.clone();
         tasks.spawn(async move {
             let mut writer = opening.await?;
             let mut count = 0_u64;

@@ -334,7 +334,8 @@ impl Ceremony<'_> {
     /// The part of the holder `own`, which committed to `nonces`.
     pub fn sign(&self, share: &Share, own: MasterId, nonces: Nonces) -> Result<PartialSignature, ThresholdError> {
         let signing = frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol)?;
-        let (verifying, threshold) = (frost::keys::VerifyingShare::from(signing), self.holders.threshold);
+        let verifying = frost::keys::VerifyingShare::from(signing);
+        let threshold = self.holders.threshold;
         let key = frost::keys::KeyPackage::new(identifier(own)?, signing, verifying, self.verifying_key()?, threshold);
         let part = frost::round2::sign(&self.package()?, &nonces.0, &key).map_err(protocol)?.serialize();
         part.try_into().map(PartialSignature).map_err(|_| ThresholdError::Malformed("a part of a signature"))

@@ -32,7 +32,8 @@ struct Held {
 
 impl Held {
     fn whole() -> Self {
-        let (share, only) = (Share::whole(&Zeroizing::new([5; 32])), MasterId(1));
+        let share = Share::whole(&Zeroizing::new([5; 32]));
+        let only = MasterId(1);
         let key = share.public_key();
         Self { key, holders: Holders::alone(1, only, key), shares: [(only, share)].into() }
     }
@@ -54,7 +55,8 @@ impl Held {
     /// `signers` sign, each with the share that it is given here.
     fn sign(&self, signers: &[(u64, &Share)], message: &[u8]) -> Result<Signature, ThresholdError> {
         let entropy = counter();
-        let (mut nonces, mut commitments) = (BTreeMap::new(), BTreeMap::new());
+        let mut nonces = BTreeMap::new();
+        let mut commitments = BTreeMap::new();
         for (signer, share) in signers {
             let (secret, public) = commit(share, &entropy)?;
             nonces.insert(MasterId(*signer), secret);
@@ -103,7 +105,8 @@ fn a_share_from_before_is_worth_nothing_with_one_from_after() {
     let before = Held::whole().pass_on(&[1], &[1, 2, 3]);
     let after = before.pass_on(&[1, 2], &[1, 2]);
     after.holders.fit(&after.key).expect("shares of one key");
-    let (stolen, stolen_later) = (&before.shares[&MasterId(3)], &after.shares[&MasterId(1)]);
+    let stolen = &before.shares[&MasterId(3)];
+    let stolen_later = &after.shares[&MasterId(1)];
     for held in [&before, &after] {
         let forged = held.sign(&[(3, stolen), (1, stolen_later)], b"\0hello");
         let good = forged.is_ok_and(|signature| held.key.verify("", b"hello", &signature).is_ok());

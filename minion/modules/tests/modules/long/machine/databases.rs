@@ -66,8 +66,8 @@ fn postgres_privileges(machine: &Sandbox) {
 }
 
 fn postgres_objects(machine: &Sandbox) {
-    let (schema, hstore) =
-        (json!({"name": "tools", "dbname": "shop"}), json!({"name": "hstore", "maintenance_db": "shop"}));
+    let schema = json!({"name": "tools", "dbname": "shop"});
+    let hstore = json!({"name": "hstore", "maintenance_db": "shop"});
     machine.converges("postgres_schema.present", schema.clone());
     machine.converges("postgres_extension.present", with(&hstore, json!({"ext_version": "1.7"})));
     machine.converges("postgres_extension.present", with(&hstore, json!({"ext_version": "1.8", "schema": "tools"})));

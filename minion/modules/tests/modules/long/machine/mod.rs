@@ -36,7 +36,8 @@ fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
         machine.host = handle(&machine, os_family, "/");
         return scenario(&machine);
     }
-    let (program, thread) = (std::env::current_exe().expect("this program"), std::thread::current());
+    let program = std::env::current_exe().expect("this program");
+    let thread = std::thread::current();
     let mut arguments: Vec<String> = PACKAGES.split(' ').map(|package| format!("-p{package}")).collect();
     arguments.extend([format!("-m{REPOSITORY}"), format!("-m{}:/opt/test", program.display())]);
     arguments.extend(["-x.", "/opt/test", "--nocapture", "--exact", thread.name().expect("the test")].map(Into::into));
@@ -181,8 +182,8 @@ fn systemd_restarts_reloads_and_masks() {
     provider("systemd", "Debian", |machine| {
         let pid = || machine.call("service.show demo")["MainPID"].take();
         let watch = |reload: bool, test| {
-            let (state, arguments) =
-                (find_state("service.running").expect("a state"), json!({"name": "demo", "reload": reload}));
+            let state = find_state("service.running").expect("a state");
+            let arguments = json!({"name": "demo", "reload": reload});
             state.run_watch(&machine.host, arguments.as_object().expect("a mapping"), test).expect("it reacts").comment
         };
         assert_eq!(watch(true, false), "Service started");

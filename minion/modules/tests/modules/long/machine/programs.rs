@@ -57,8 +57,8 @@ fn mounts(machine: &Sandbox) {
     for dir in ["/usr", "/etc"] {
         machine.converges("mount.mounted", with(&fast, json!({"device": dir, "fstype": "none", "opts": "bind,ro"})));
     }
-    let (gone, open) =
-        (json!({"name": "/mnt/a b", "persist": true}), std::fs::File::open("/mnt/a b/passwd").expect("bound"));
+    let gone = json!({"name": "/mnt/a b", "persist": true});
+    let open = std::fs::File::open("/mnt/a b/passwd").expect("bound");
     machine.fails("mount.unmounted", gone.clone(), "busy");
     drop(open);
     machine.converges("mount.unmounted", gone);
