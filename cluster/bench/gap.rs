@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Writers at one time: with a round trip of 100 ms there is still an acknowledgement every few milliseconds.
+/// Writers at one time: with a round trip of 100 ms there is still an acknowledgement every few
+/// milliseconds.
 const WRITERS: u32 = 16;
 
 /// Pause after a write that was refused.
@@ -21,7 +22,8 @@ struct Seen {
     count: u64,
 }
 
-/// Writes for `within` and gives the longest gap between two acknowledgements, `gap_ms`, and how many there were, `count`.
+/// Writes for `within` and gives the longest gap between two acknowledgements, `gap_ms`, and how
+/// many there were, `count`.
 pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<String, Value>> {
     let clock = Arc::clone(&bench.io.clock);
     let started = clock.monotonic();
@@ -34,7 +36,8 @@ pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<Stri
         let seen = Arc::clone(&seen);
         writers.spawn(async move {
             while clock.monotonic() < end {
-                let write = bench.consensus.propose(ProposeRequest::control(load::note(&bench, number)));
+                let write =
+                    bench.consensus.propose(ProposeRequest::control(load::note(&bench, number)));
                 // A write that outlasts the measurement does not count.
                 let left = end.saturating_sub(clock.monotonic());
                 match tokio::time::timeout(left, write).await {

@@ -43,7 +43,8 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 /// Stamps of mine values: every write is news, also after a restart.
 static COUNTER: AtomicU64 = AtomicU64::new(0);
 
-/// A write: the newest value of one mine function of the minion of this number, from 0. There is one: see [`prepare`].
+/// A write: the newest value of one mine function of the minion of this number, from 0. There is
+/// one: see [`prepare`].
 pub fn note(bench: &Bench, writer: u32) -> Command {
     let counter = COUNTER.fetch_add(1, Ordering::Relaxed);
     let minion = Ordinal(1 + writer);
@@ -61,12 +62,18 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
     for number in held..wanted {
         let identity = Identity::from_seed(draw(&*entropy));
         let minion: MinionId = format!("bench-{number}").parse().context("a name")?;
-        let command = Command::Key(KeyCommand::Submit { minion, public_key: identity.public_key(), source: None });
+        let command = Command::Key(KeyCommand::Submit {
+            minion,
+            public_key: identity.public_key(),
+            source: None,
+        });
         let consensus = bench.consensus.clone();
         enrolling.spawn(async move {
             loop {
                 match consensus.propose(ProposeRequest::control(command.clone())).await {
-                    Ok(committed) => return committed.applied.map(drop).map_err(anyhow::Error::from),
+                    Ok(committed) => {
+                        return committed.applied.map(drop).map_err(anyhow::Error::from);
+                    }
                     Err(ProposeError::Busy) => tokio::time::sleep(REFUSED_PAUSE).await,
                     Err(error) => return Err(error.into()),
                 }
@@ -84,7 +91,11 @@ fn accepted(bench: &Bench) -> u32 {
 }
 
 /// Entries of one write each.
-pub async fn single(bench: &Bench, writers: u32, within: Duration) -> anyhow::Result<Map<String, Value>> {
+pub async fn single(
+    bench: &Bench,
+    writers: u32,
+    within: Duration,
+) -> anyhow::Result<Map<String, Value>> {
     let write = |bench: Bench, writer: u32| async move {
         let written = bench.consensus.propose(ProposeRequest::control(note(&bench, writer))).await;
         match written {
@@ -97,7 +108,11 @@ pub async fn single(bench: &Bench, writers: u32, within: Duration) -> anyhow::Re
 }
 
 /// Returns through the inbox, each by a minion that waits for its verdict.
-pub async fn batched(bench: &Bench, writers: u32, within: Duration) -> anyhow::Result<Map<String, Value>> {
+pub async fn batched(
+    bench: &Bench,
+    writers: u32,
+    within: Duration,
+) -> anyhow::Result<Map<String, Value>> {
     let small = Arc::new(parts(&outcome(PAYLOAD_BYTES, &*bench.io.entropy))?);
     let write = move |bench: Bench, _: u32| {
         let small = Arc::clone(&small);
@@ -137,7 +152,10 @@ pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>>
         let bench = bench.clone();
         let left = Arc::clone(&left);
         fillers.spawn(async move {
-            while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
+            while left
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+                .is_ok()
+            {
                 let (jid, ordinal) = bench.stock.take().await?;
                 let parts = parts(&outcome(FILL_BYTES, &*bench.io.entropy))?;
                 give_back(&bench, ordinal, for_job(&parts, jid)).await?;
@@ -152,8 +170,13 @@ pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>>
     Ok(map(json!({ "seconds": took.as_secs_f64() })))
 }
 
-/// How long the revocation of a key takes, one after the other; `large`: while minions send returns of the largest size.
-pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Result<Map<String, Value>> {
+/// How long the revocation of a key takes, one after the other; `large`: while minions send returns
+/// of the largest size.
+pub async fn revoke(
+    bench: &Bench,
+    within: Duration,
+    large: bool,
+) -> anyhow::Result<Map<String, Value>> {
     let sending = Arc::new(AtomicU64::new(0));
     let mut senders = JoinSet::new();
     if large {
@@ -166,7 +189,13 @@ pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Res
         }
     }
     // Not one of the first, who send: what a minion without a key sends is refused.
-    let victim = bench.consensus.tables().keys().into_iter().next_back().context("there is a key: prepare first")?;
+    let victim = bench
+        .consensus
+        .tables()
+        .keys()
+        .into_iter()
+        .next_back()
+        .context("there is a key: prepare first")?;
     let target = (victim.minion.clone(), victim.fingerprint());
     let mut reject = true;
     let tally = {
@@ -176,7 +205,11 @@ pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Res
         while clock.monotonic() < end {
             let keys = vec![target.clone()];
             let by = String::from("bench");
-            let command = if reject { KeyCommand::Reject { keys, by } } else { KeyCommand::Accept { keys, by } };
+            let command = if reject {
+                KeyCommand::Reject { keys, by }
+            } else {
+                KeyCommand::Accept { keys, by }
+            };
             let started = clock.monotonic();
             bench.consensus.propose(ProposeRequest::control(Command::Key(command))).await?;
             tally.note(clock.monotonic().saturating_sub(started));
@@ -191,11 +224,15 @@ pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Res
     }
     senders.abort_all();
     let mut answer = tally.answer(within);
-    answer.insert("large_mib".into(), json!(sending.load(Ordering::Relaxed) as f64 / f64::from(1 << 20)));
+    answer.insert(
+        "large_mib".into(),
+        json!(sending.load(Ordering::Relaxed) as f64 / f64::from(1 << 20)),
+    );
     Ok(answer)
 }
 
-/// Large returns, one after the other, piece by piece as a session sends them; ends with an error only.
+/// Large returns, one after the other, piece by piece as a session sends them; ends with an error
+/// only.
 async fn send_large(bench: &Bench, huge: &[ReturnPart], sent: &AtomicU64) -> anyhow::Result<()> {
     loop {
         let (jid, ordinal) = bench.stock.take().await?;
@@ -207,7 +244,8 @@ async fn send_large(bench: &Bench, huge: &[ReturnPart], sent: &AtomicU64) -> any
     }
 }
 
-/// So many writers, each making its next write when the last one is acknowledged. A write answers whether it was taken.
+/// So many writers, each making its next write when the last one is acknowledged. A write answers
+/// whether it was taken.
 async fn run_writers<F, W>(
     bench: &Bench,
     writers: u32,
@@ -256,8 +294,13 @@ async fn give_back(bench: &Bench, ordinal: Ordinal, parts: Vec<ReturnPart>) -> a
         let asker = Asker { ordinal, deadline: bench.io.clock.monotonic() + CALL_WITHIN };
         match bench.inbox.record(asker, parts.clone()).await {
             Ok((verdicts, _)) => {
-                let good = |verdict: &Recorded| matches!(verdict, Recorded::Committed | Recorded::Part);
-                anyhow::ensure!(verdicts.iter().all(good), "returns for {} got {verdicts:?}", jid_of(&parts));
+                let good =
+                    |verdict: &Recorded| matches!(verdict, Recorded::Committed | Recorded::Part);
+                anyhow::ensure!(
+                    verdicts.iter().all(good),
+                    "returns for {} got {verdicts:?}",
+                    jid_of(&parts)
+                );
                 return Ok(refused);
             }
             Err(CallError::Busy { .. } | CallError::NoQuorum) => {

@@ -5,10 +5,12 @@
 //!                 ◀── {name: number, …} a line ◀──
 //! ```
 //!
-//! It takes the arguments of `saltern-master` and is one in everything; beside it, questions on a unix socket are answered,
-//! each a measurement. Load that came from outside would measure its own way in: TLS, HTTP and JSON cost more than a write.
+//! It takes the arguments of `saltern-master` and is one in everything; beside it, questions on a
+//! unix socket are answered, each a measurement. Load that came from outside would measure its own
+//! way in: TLS, HTTP and JSON cost more than a write.
 //!
-//! **It refuses** nothing that it is asked to do: the directory that the socket lives in belongs to the benchmark.
+//! **It refuses** nothing that it is asked to do: the directory that the socket lives in belongs to
+//! the benchmark.
 
 mod gap;
 mod load;
@@ -24,8 +26,9 @@ use std::process::ExitCode;
 /// Names the socket for questions.
 const SOCKET_VARIABLE: &str = "SALTERN_BENCH_SOCKET";
 
-/// Entries and batches of 100 KiB and more come and go by the thousand a second, across threads: a third of what a return
-/// costs was spent in the C library's allocator (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
+/// Entries and batches of 100 KiB and more come and go by the thousand a second, across threads: a
+/// third of what a return costs was spent in the C library's allocator
+/// (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -47,7 +50,11 @@ fn main() -> ExitCode {
     let socket = std::env::var_os(SOCKET_VARIABLE);
     let code = runtime.block_on(main_beside(arguments, |node| {
         if let Some(socket) = socket {
-            node.tasks().spawn(answer_all(socket.into(), Bench::new(node), node.stopping().clone()));
+            node.tasks().spawn(answer_all(
+                socket.into(),
+                Bench::new(node),
+                node.stopping().clone(),
+            ));
         }
     }));
     runtime.shutdown_timeout(std::time::Duration::from_millis(500));

@@ -3,8 +3,8 @@
 use crate::stock::Stock;
 use crate::{gap, load};
 use anyhow::Context;
-use saltern_consensus::replica::Replica;
 use saltern_consensus::handle::Consensus;
+use saltern_consensus::replica::Replica;
 use saltern_delivery::inbox::Inbox;
 use saltern_node::Node;
 use saltern_wire::MasterId;
@@ -32,7 +32,8 @@ enum Question {
     Prepare { minions: u32 },
     /// Writes of 256 bytes, one entry each, by so many writers at once.
     Single { writers: u32, millis: u64 },
-    /// Opens jobs until so many returns are owed: what the next question takes is not what it measures.
+    /// Opens jobs until so many returns are owed: what the next question takes is not what it
+    /// measures.
     LayIn { returns: u64 },
     /// Returns of 256 bytes through the inbox, by so many minions at once.
     Batched { writers: u32, millis: u64 },
@@ -74,16 +75,22 @@ impl Bench {
         match question {
             Question::Where => Ok(self.position()),
             Question::Prepare { minions } => load::prepare(self, minions).await,
-            Question::Single { writers, millis } => load::single(self, writers, Duration::from_millis(millis)).await,
+            Question::Single { writers, millis } => {
+                load::single(self, writers, Duration::from_millis(millis)).await
+            }
             Question::LayIn { returns } => {
                 self.stock.lay_in(returns).await?;
                 Ok(Map::new())
             }
-            Question::Batched { writers, millis } => load::batched(self, writers, Duration::from_millis(millis)).await,
+            Question::Batched { writers, millis } => {
+                load::batched(self, writers, Duration::from_millis(millis)).await
+            }
             Question::Returns => load::returns_of_one_job(self).await,
             Question::Gap { millis } => gap::longest(self, Duration::from_millis(millis)).await,
             Question::Fill { mib } => load::fill(self, mib).await,
-            Question::Revoke { millis, large } => load::revoke(self, Duration::from_millis(millis), large).await,
+            Question::Revoke { millis, large } => {
+                load::revoke(self, Duration::from_millis(millis), large).await
+            }
             Question::Transfer { to } => {
                 self.consensus.group().transfer(MasterId(to)).await?;
                 Ok(Map::new())
@@ -119,7 +126,9 @@ impl Bench {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(SNAPSHOT_PATIENCE, made).await.context("the snapshot was not made in time")??;
+        tokio::time::timeout(SNAPSHOT_PATIENCE, made)
+            .await
+            .context("the snapshot was not made in time")??;
         let took = self.io.clock.monotonic().saturating_sub(started);
         Ok(map(json!({ "seconds": took.as_secs_f64() })))
     }
@@ -139,7 +148,9 @@ pub async fn answer_all(path: PathBuf, bench: Bench, stop: CancellationToken) {
     let _ = std::fs::remove_file(&path);
     let listener = match UnixListener::bind(&path) {
         Ok(listener) => listener,
-        Err(error) => return tracing::error!(%error, path = %path.display(), "no questions can be asked"),
+        Err(error) => {
+            return tracing::error!(%error, path = %path.display(), "no questions can be asked");
+        }
     };
     let mut conversations = JoinSet::new();
     loop {

@@ -1,4 +1,5 @@
-//! A stock of outstanding returns: jobs opened in advance, and which minion is next to return for them.
+//! A stock of outstanding returns: jobs opened in advance, and which minion is next to return for
+//! them.
 
 use anyhow::Context;
 use parking_lot::Mutex;
@@ -47,7 +48,8 @@ impl Stock {
         };
         let request = RequestId::from_bytes(draw(&*self.entropy));
         let submitted = self.jobs.submit(submit, "bench", request).await;
-        let (submitted, _) = submitted.map_err(|failure| anyhow::anyhow!("no job can be opened: {failure:?}"))?;
+        let (submitted, _) =
+            submitted.map_err(|failure| anyhow::anyhow!("no job can be opened: {failure:?}"))?;
         let minions = u32::try_from(submitted.targeted.len()).context("ordinals are 32 bits")?;
         Ok((submitted.jid, minions))
     }

@@ -15,19 +15,22 @@ use saltern_store::command::{Command, KeyCommand, Proposal, Reply};
 use saltern_wire::access::{ApiToken, Role, check_name};
 use saltern_wire::api::moves::MoveRequest;
 use saltern_wire::api::{
-    JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, Joiner, KeyDecision, KeySelection, Submit, TokenRequest,
+    JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, Joiner, KeyDecision, KeySelection,
+    Submit, TokenRequest,
 };
 use saltern_wire::codec::decode_bounded;
 use saltern_wire::crypto::{Identity, PublicKey};
-use saltern_wire::testing::fuzz::Limits;
 use saltern_wire::io::Address;
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::{API_BODY_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use saltern_wire::master::Endpoints;
 use saltern_wire::settings::Settings;
 use saltern_wire::target::{Budget, Target};
+use saltern_wire::testing::fuzz::Limits;
 use saltern_wire::trace::TraceParent;
-use saltern_wire::{LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, LogIndex, Value, encode};
+use saltern_wire::{
+    LogIndex, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value, encode,
+};
 use serde::de::DeserializeOwned;
 use std::path::Path;
 
@@ -65,7 +68,9 @@ fn fuzz_join_token_body() {
         secret: JoinSecret("00112233445566778899aabbccddeeff".into()),
     };
     saltern_wire::keep!("join_token_body", "one_address", encode(&made));
-    saltern_wire::fuzz!("join_token_body", |bytes: &[u8]| match saltern_wire::decode::<JoinToken>(bytes) {
+    saltern_wire::fuzz!("join_token_body", |bytes: &[u8]| match saltern_wire::decode::<JoinToken>(
+        bytes
+    ) {
         Ok(read) => {
             assert_eq!(token::read(&token::write(&read)), Ok(read));
             true
@@ -77,9 +82,19 @@ fn fuzz_join_token_body() {
 #[test]
 fn fuzz_master_yaml() {
     let small = "id: m1\nadvertise: 10.0.0.1\n";
-    let full = "id: m1\ninterface: 0.0.0.0\nadvertise: m1.example\npublish_port: 4505\nret_port: 4506\n\
-                data_dir: /var/lib/saltern\nlog_level: warning\nprofile: geo\nheartbeat_ms: 400\nauto_accept: true\n\
-                keep_jobs_seconds: 60\nregion: eu\nzone: a\n";
+    let full = "id: m1\n\
+                interface: 0.0.0.0\n\
+                advertise: m1.example\n\
+                publish_port: 4505\n\
+                ret_port: 4506\n\
+                data_dir: /var/lib/saltern\n\
+                log_level: warning\n\
+                profile: geo\n\
+                heartbeat_ms: 400\n\
+                auto_accept: true\n\
+                keep_jobs_seconds: 60\n\
+                region: eu\n\
+                zone: a\n";
     saltern_wire::keep!("master_yaml", "small", small.as_bytes().to_vec());
     saltern_wire::keep!("master_yaml", "full", full.as_bytes().to_vec());
     saltern_wire::fuzz!("master_yaml", |bytes: &[u8]| {
@@ -145,7 +160,11 @@ fn fuzz_api_body() {
     let reject = format!("reject\n{{\"select\":{{\"fingerprint\":\"{print}\"}}}}");
     saltern_wire::keep!("api_body", "reject_fingerprint", reject.into_bytes());
     saltern_wire::keep!("api_body", "delete_all", b"delete\n{\"select\":\"all\"}"[..]);
-    saltern_wire::keep!("api_body", "join_token", b"join-token\n{\"ttl_ms\":3600000,\"uses\":2}"[..]);
+    saltern_wire::keep!(
+        "api_body",
+        "join_token",
+        b"join-token\n{\"ttl_ms\":3600000,\"uses\":2}"[..]
+    );
     saltern_wire::keep!("api_body", "config", b"config job_ttl_ms\n5000"[..]);
     let moves = br#"moves
 {"minions":{"web-1":"m1","web-2":"m3"},"to":"m2","ask":true}"#;
@@ -155,12 +174,18 @@ fn fuzz_api_body() {
     let joiner = Joiner {
         name: "m2".into(),
         public_key: identity.public_key(),
-        endpoints: Endpoints { fanout: address(4505), session: address(4506), mesh: address(4510), api: address(4511) },
+        endpoints: Endpoints {
+            fanout: address(4505),
+            session: address(4506),
+            mesh: address(4510),
+            api: address(4511),
+        },
         region: "eu".into(),
         zone: "a".into(),
         level: saltern_wire::level::LEVEL,
     };
-    let join = JoinRequest::new(JoinSecret("00112233445566778899aabbccddeeff".into()), joiner, &identity);
+    let join =
+        JoinRequest::new(JoinSecret("00112233445566778899aabbccddeeff".into()), joiner, &identity);
     let join = [b"join\n".to_vec(), serde_json::to_vec(&join).expect("JSON")].concat();
     saltern_wire::keep!("api_body", "join", join);
     let keys = keys();
@@ -183,7 +208,9 @@ fn fuzz_api_body() {
             "delete" => decide(Decision::Delete),
             "moves" => body::<MoveRequest>(json).map(drop),
             "join-token" => body::<JoinTokenRequest>(json).map(drop),
-            "join" => body::<JoinRequest>(json).and_then(|wanted| grant::check(&wanted.joiner).ok()),
+            "join" => {
+                body::<JoinRequest>(json).and_then(|wanted| grant::check(&wanted.joiner).ok())
+            }
             _ => route.strip_prefix("config ").and_then(|name| {
                 let value = body::<Value>(json)?;
                 let changed = Settings::default().with(name, &value).ok()?;
@@ -200,7 +227,10 @@ fn fuzz_api_body() {
 fn fuzz_api_query() {
     for (name, query) in [
         ("jobs", "/v1/jobs?limit=20&before=20261123000630000007&active=true"),
-        ("mine", "/v1/mine?kind=compound&target=G%40os%3ADebian%20and%20web-*&function=network.ip_addrs"),
+        (
+            "mine",
+            "/v1/mine?kind=compound&target=G%40os%3ADebian%20and%20web-*&function=network.ip_addrs",
+        ),
         ("fresh", "/v1/keys?revision=12&consistent=true"),
     ] {
         saltern_wire::keep!("api_query", name, query.as_bytes().to_vec());
@@ -234,8 +264,11 @@ fn answer(body: Response) -> Vec<u8> {
 /// What another master may say: the hello, questions and answers.
 #[test]
 fn fuzz_mesh_message() {
-    let submit =
-        KeyCommand::Submit { minion: "web-1".parse().expect("an id"), public_key: PublicKey([3; 32]), source: None };
+    let submit = KeyCommand::Submit {
+        minion: "web-1".parse().expect("an id"),
+        public_key: PublicKey([3; 32]),
+        source: None,
+    };
     let proposal = Proposal {
         request: Some(RequestId::from_bytes([9; 16])),
         by: MasterId(2),
@@ -260,15 +293,30 @@ fn fuzz_mesh_message() {
         departed: Vec::new(),
         room: Default::default(),
     };
-    let chunk = RaftCall::SnapshotChunk { file: "000012.sst".into(), offset: 64, data: vec![1; 32] };
-    let proposed = Proposed { revision: LogIndex(3), time: LogicalTime::ZERO, applied: Ok(Reply::Done) };
+    let chunk =
+        RaftCall::SnapshotChunk { file: "000012.sst".into(), offset: 64, data: vec![1; 32] };
+    let proposed =
+        Proposed { revision: LogIndex(3), time: LogicalTime::ZERO, applied: Ok(Reply::Done) };
     for (name, bytes) in [
-        ("propose", question(Request::Propose { proposal: Box::new(proposal), bulk: false, deadline_ms: 1500 })),
+        (
+            "propose",
+            question(Request::Propose {
+                proposal: Box::new(proposal),
+                bulk: false,
+                deadline_ms: 1500,
+            }),
+        ),
         ("presence", question(Request::Presence(update))),
         ("chunk", question(Request::Raft(chunk))),
         ("vote", question(Request::Raft(RaftCall::Vote(vec![0x91, 1, 2])))),
         ("read_index", question(Request::ReadIndex)),
-        ("dispatch", question(Request::Dispatch { minions: vec![Ordinal(1), Ordinal(70)], to: Some(MasterId(2)) })),
+        (
+            "dispatch",
+            question(Request::Dispatch {
+                minions: vec![Ordinal(1), Ordinal(70)],
+                to: Some(MasterId(2)),
+            }),
+        ),
         ("dispatched", answer(Response::Dispatched(vec![(Ordinal(1), Dispatch::Absent)]))),
         ("proposed", answer(Response::Proposed(Ok(proposed)))),
         ("missing", answer(Response::SnapshotMissing(vec![("000012.sst".into(), 64)]))),
@@ -283,14 +331,16 @@ fn fuzz_mesh_message() {
         }
         let asked = decode_bounded::<Numbered<Request>>(bytes, PEER_MESSAGE_BYTES_MAX);
         if let Ok(asked) = asked {
-            let again = decode_bounded::<Numbered<Request>>(&encode(&asked), PEER_MESSAGE_BYTES_MAX);
+            let again =
+                decode_bounded::<Numbered<Request>>(&encode(&asked), PEER_MESSAGE_BYTES_MAX);
             // Numbers that are none (NaN in a job's arguments) equal nothing, not even themselves.
             assert_eq!(again.map(|again| encode(&again)), Ok(encode(&asked)));
             return true;
         }
         let answered = decode_bounded::<Numbered<Response>>(bytes, PEER_MESSAGE_BYTES_MAX);
         let Ok(answered) = answered else { return false };
-        let again = decode_bounded::<Numbered<Response>>(&encode(&answered), PEER_MESSAGE_BYTES_MAX);
+        let again =
+            decode_bounded::<Numbered<Response>>(&encode(&answered), PEER_MESSAGE_BYTES_MAX);
         assert_eq!(again.map(|again| encode(&again)), Ok(encode(&answered)));
         true
     });
@@ -300,7 +350,10 @@ fn fuzz_mesh_message() {
 #[test]
 fn the_corpus_speaks_the_language_of_the_api() {
     let wanted = KeyDecision { select: KeySelection::Glob("web-*".into()), include_decided: true };
-    assert_eq!(serde_json::to_string(&wanted).expect("JSON"), r#"{"select":{"glob":"web-*"},"include_decided":true}"#);
+    assert_eq!(
+        serde_json::to_string(&wanted).expect("JSON"),
+        r#"{"select":{"glob":"web-*"},"include_decided":true}"#
+    );
     let submit = Submit {
         target: Target::glob("*"),
         function: "test.ping".into(),
@@ -320,11 +373,16 @@ fn fuzz_api_header() {
     let token = ApiToken::from_random([7; 40]);
     saltern_wire::keep!("api_header", "token", token.text().into_bytes());
     saltern_wire::keep!("api_header", "cursor", b"4711.2".to_vec());
-    saltern_wire::keep!("api_header", "trace", b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".to_vec());
+    saltern_wire::keep!(
+        "api_header",
+        "trace",
+        b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".to_vec()
+    );
     saltern_wire::fuzz!("api_header", |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         let token = text.parse::<ApiToken>().map(|token| assert_eq!(token.text(), text));
-        let cursor = text.parse::<Cursor>().map(|cursor| assert_eq!(cursor.to_string().parse(), Ok(cursor)));
+        let cursor =
+            text.parse::<Cursor>().map(|cursor| assert_eq!(cursor.to_string().parse(), Ok(cursor)));
         let trace = text.parse::<TraceParent>().map(|trace| assert_eq!(trace.as_str(), text));
         token.is_ok() || cursor.is_ok() || trace.is_ok()
     });
@@ -335,13 +393,16 @@ fn fuzz_api_header() {
 fn fuzz_state_return() {
     saltern_wire::fuzz!("state_return", |bytes: &[u8]| {
         let value = serde_json::from_slice(bytes).unwrap_or_default();
-        let Some(states) = saltern_delivery::watch::changes::states_of(&value) else { return false };
+        let Some(states) = saltern_delivery::watch::changes::states_of(&value) else {
+            return false;
+        };
         assert!(states.iter().all(|state| state.details(3).len() <= 3));
         true
     });
 }
 
-/// The body of a request for a token: an operator's grant allows no empty target set, and judges each minion by itself.
+/// The body of a request for a token: an operator's grant allows no empty target set, and judges
+/// each minion by itself.
 #[test]
 fn fuzz_token_request() {
     let made = br#"{"name":"ci","role":"operator","functions":["test.*","[a-c]x"],"targets":["web-*"],"ttl_ms":60000}"#;
@@ -354,11 +415,16 @@ fn fuzz_token_request() {
         if grant.check().is_err() || check_name(&request.name).is_err() {
             return false;
         }
-        let ping = saltern_wire::function::Invocation::from_words("test.ping", &[]).expect("a call");
-        let may = |minions: &[&MinionId]| grant.may_run("x", &ping, minions.iter().copied().map(Some)).is_ok();
+        let ping =
+            saltern_wire::function::Invocation::from_words("test.ping", &[]).expect("a call");
+        let may = |minions: &[&MinionId]| {
+            grant.may_run("x", &ping, minions.iter().copied().map(Some)).is_ok()
+        };
         match grant.role {
             Role::Viewer => assert!(!may(&[&web])),
-            Role::Operator => assert!(!may(&[]) && may(&[&web, &db]) == (may(&[&web]) && may(&[&db]))),
+            Role::Operator => {
+                assert!(!may(&[]) && may(&[&web, &db]) == (may(&[&web]) && may(&[&db])))
+            }
             Role::Admin => assert!(may(&[])),
         }
         true

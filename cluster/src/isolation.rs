@@ -1,4 +1,5 @@
-//! The runtimes that a master runs on. A burst of handshakes, or of jobs to thousands of minions, takes its own threads' time.
+//! The runtimes that a master runs on. A burst of handshakes, or of jobs to thousands of minions,
+//! takes its own threads' time.
 //!
 //! ```text
 //!   saltern-group    the Raft core, entries and heartbeats to and from other masters     highest priority
@@ -7,23 +8,27 @@
 //!   saltern-session  handshakes, sessions, publishing                                    lowest priority
 //! ```
 //!
-//! Where cores are short the operating system goes by these priorities: a late session is a late answer, a late heartbeat is an
-//! election. The fan-out's socket has a thread of its own beside them (`saltern_pubsub::zmq`).
+//! Where cores are short the operating system goes by these priorities: a late session is a late
+//! answer, a late heartbeat is an election. The fan-out's socket has a thread of its own beside
+//! them (`saltern_pubsub::zmq`).
 //!
-//! **Invariants.** What runs on the group's threads takes moments; long work goes to the next two. The threads are named, so that
-//! an operator who looks at a busy master sees which part of it is busy.
+//! **Invariants.** What runs on the group's threads takes moments; long work goes to the next two.
+//! The threads are named, so that an operator who looks at a busy master sees which part of it is
+//! busy.
 
 use std::io;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// How nice the threads of sessions are. Each step is a quarter: five are a third of the processor's time.
+/// How nice the threads of sessions are. Each step is a quarter: five are a third of the
+/// processor's time.
 const SESSION_NICE: i32 = 5;
 
 /// How long the threads of a runtime may take to end.
 pub const END_WITHIN: Duration = Duration::from_secs(1);
 
-/// Threads of the group. Its tasks hand each message on three or four times, and a second thread would be woken for every one of these.
+/// Threads of the group. Its tasks hand each message on three or four times, and a second thread
+/// would be woken for every one of these.
 const GROUP_THREADS: usize = 1;
 
 /// Starts the process's own runtime.
@@ -47,19 +52,29 @@ impl Isolation {
     pub fn start() -> io::Result<Self> {
         let runtimes = [
             start("saltern-session", give_way, &mut Builder::new_multi_thread())?,
-            start("saltern-group", saltern_store::raise_priority, Builder::new_multi_thread().worker_threads(GROUP_THREADS))?,
-            start("saltern-apply", keep_priority()?, Builder::new_current_thread().max_blocking_threads(1))?,
+            start(
+                "saltern-group",
+                saltern_store::raise_priority,
+                Builder::new_multi_thread().worker_threads(GROUP_THREADS),
+            )?,
+            start(
+                "saltern-apply",
+                keep_priority()?,
+                Builder::new_current_thread().max_blocking_threads(1),
+            )?,
         ];
         let [sessions, group, apply] = runtimes.each_ref().map(|runtime| runtime.handle().clone());
         Ok(Self { runtimes: runtimes.into(), group, apply, sessions })
     }
 }
 
-/// What gives a thread the caller's priority. A thread begins with that of its parent, and any thread may start one for long work.
+/// What gives a thread the caller's priority. A thread begins with that of its parent, and any
+/// thread may start one for long work.
 fn keep_priority() -> io::Result<impl Fn()> {
     let nice = rustix::process::getpriority_process(None)?;
     Ok(move || {
-        // Lowering a thread's priority needs no privilege. Raising it does; without it the thread keeps what it inherited.
+        // Lowering a thread's priority needs no privilege. Raising it does; without it the thread
+        // keeps what it inherited.
         let _ = rustix::process::setpriority_process(None, nice);
     })
 }
@@ -72,16 +87,22 @@ fn give_way() {
     }
 }
 
-/// Starts one. `name` fits into the 15 bytes that the kernel keeps, `first` is what each thread does first.
-fn start(name: &str, first: impl Fn() + Send + Sync + 'static, builder: &mut Builder) -> io::Result<Runtime> {
+/// Starts one. `name` fits into the 15 bytes that the kernel keeps, `first` is what each thread
+/// does first.
+fn start(
+    name: &str,
+    first: impl Fn() + Send + Sync + 'static,
+    builder: &mut Builder,
+) -> io::Result<Runtime> {
     builder.thread_name(name).on_thread_start(first).enable_all().build()
 }
 
 impl Drop for Isolation {
     fn drop(&mut self) {
         for runtime in self.runtimes.drain(..) {
-            // The end of a runtime waits, which must not be done where other tasks run. Who ends the process waits for long work: were
-            // these threads alive then, they would use an engine whose globals are gone.
+            // The end of a runtime waits, which must not be done where other tasks run. Who ends
+            // the process waits for long work: were these threads alive then, they would use an
+            // engine whose globals are gone.
             match Handle::try_current() {
                 Ok(common) => drop(common.spawn_blocking(|| runtime.shutdown_timeout(END_WITHIN))),
                 Err(_) => runtime.shutdown_background(),
@@ -107,7 +128,9 @@ mod tests {
             let [group, sessions] = [group, sessions].map(|runtime| {
                 let long = long.clone();
                 // A thread for long work is started by the thread that asks for it first.
-                runtime.spawn(async move { (nice(), long.spawn_blocking(nice).await.expect("it runs")) })
+                runtime.spawn(
+                    async move { (nice(), long.spawn_blocking(nice).await.expect("it runs")) },
+                )
             });
             (group.await.expect("it runs"), sessions.await.expect("it runs"))
         });
@@ -115,7 +138,9 @@ mod tests {
         assert!(first <= own && last == own + SESSION_NICE, "{first} {own} {last}");
         assert_eq!(long_of_group, own);
         let apply = isolation.apply.clone();
-        let applying = isolation.group.spawn(async move { apply.spawn_blocking(nice).await.expect("it runs") });
+        let applying = isolation
+            .group
+            .spawn(async move { apply.spawn_blocking(nice).await.expect("it runs") });
         assert_eq!(common.block_on(applying).expect("it runs"), own);
         // Without the privilege to raise its priority, it keeps the one that it inherited.
         assert!(long_of_sessions == own || first == own, "{long_of_sessions} {own}");

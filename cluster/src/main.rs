@@ -5,8 +5,9 @@ use saltern_cluster::isolation;
 use saltern_cluster::program::{Arguments, main_of};
 use std::process::ExitCode;
 
-/// Entries and batches of 100 KiB and more come and go by the thousand a second, across threads: a third of what a return
-/// costs was spent in the C library's allocator (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
+/// Entries and batches of 100 KiB and more come and go by the thousand a second, across threads: a
+/// third of what a return costs was spent in the C library's allocator
+/// (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -17,12 +18,14 @@ fn main() -> ExitCode {
     }
     saltern_wire::testing::fault::start();
     saltern_wire::testing::planted::start();
-    // Before anything is opened: the ZMTP proxies' limits follow from it. What the system refuses leaves the limit as it was.
+    // Before anything is opened: the ZMTP proxies' limits follow from it. What the system refuses
+    // leaves the limit as it was.
     let descriptors = saltern_pubsub::zmq::raise_descriptor_limit();
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => {
-            // Nothing is left to tell if the terminal is gone. clap ends usage errors with 2; sysexits.h says 64.
+            // Nothing is left to tell if the terminal is gone. clap ends usage errors with 2;
+            // sysexits.h says 64.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { 64 } else { 0 });
         }

@@ -1,7 +1,8 @@
-//! Raft's messages that the library's defaults would leave unsent: leadership is handed over, and an isolated member disturbs
-//! no leader. And the lanes of a leader: control goes before bulk.
+//! Raft's messages that the library's defaults would leave unsent: leadership is handed over, and
+//! an isolated member disturbs no leader. And the lanes of a leader: control goes before bulk.
 
 use parking_lot::Mutex;
+use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::{Request, Response};
 use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
 use saltern_consensus::mesh::tls::framed;
@@ -11,7 +12,6 @@ use saltern_consensus::raft::machine::{DiskWork, Machine};
 use saltern_consensus::raft::service::RaftService;
 use saltern_consensus::raft::{Group, GroupConfig, GroupError, LeaderState};
 use saltern_consensus::space::Space;
-use saltern_consensus::handle::{ProposeError, ProposeRequest, Consensus};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_store::command::{Command, MineCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
@@ -22,8 +22,8 @@ use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{LogicalTime, MasterId, Ordinal, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -73,7 +73,11 @@ impl MeshTransport for LocalMesh {
         }
         let (near, far) = tokio::io::duplex(1 << 20);
         let guard = |link: Link| Link {
-            sender: Box::new(CuttableSender { inner: link.sender, net: Arc::clone(&self.net), ends: [self.id, to] }),
+            sender: Box::new(CuttableSender {
+                inner: link.sender,
+                net: Arc::clone(&self.net),
+                ends: [self.id, to],
+            }),
             ..link
         };
         listener
@@ -155,19 +159,31 @@ async fn member(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> Group {
 
 async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> (Group, Arc<Mesh>) {
     let engine = Arc::new(net.disk(id));
-    let log = Log::open(&*engine, Path::new("/log"), FlushBy::Thread, StoreHealth::new()).expect("a new log");
-    let state = Tables::open(engine.clone(), Path::new("/state"), StoreHealth::new()).expect("a new state");
-    let snapshots = Arc::new(Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new()).expect("a new directory"));
+    let log = Log::open(&*engine, Path::new("/log"), FlushBy::Thread, StoreHealth::new())
+        .expect("a new log");
+    let state =
+        Tables::open(engine.clone(), Path::new("/state"), StoreHealth::new()).expect("a new state");
+    let snapshots = Arc::new(
+        Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new())
+            .expect("a new directory"),
+    );
     let machine = Machine::new(state, snapshots, DiskWork::InPlace, Space::endless(id));
     let transport = Arc::new(LocalMesh { id, net: Arc::clone(net) });
     let mesh = Mesh::new(transport.clone());
     // Slower than the profile lan: these tests run beside others.
-    let config =
-        GroupConfig { heartbeat_ms: 100, election_ms_min: 500, election_ms_max: 700, ..GroupConfig::default() };
+    let config = GroupConfig {
+        heartbeat_ms: 100,
+        election_ms_min: 500,
+        election_ms_max: 700,
+        ..GroupConfig::default()
+    };
     let clock = Arc::new(SystemClock::new());
-    let (group, raft) = Group::start(id, config, Arc::clone(&mesh), log, machine, clock).await.expect("it starts");
+    let (group, raft) =
+        Group::start(id, config, Arc::clone(&mesh), log, machine, clock).await.expect("it starts");
     let service: Arc<dyn MeshService> = Arc::new(OnlyRaft(raft));
-    serve(&*transport, &address(id), service, None, tasks, CancellationToken::new()).await.expect("it listens");
+    serve(&*transport, &address(id), service, None, tasks, CancellationToken::new())
+        .await
+        .expect("it listens");
     (group, mesh)
 }
 
@@ -204,13 +220,16 @@ async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
         groups[0].promote(*id).await.expect("a voter");
     }
     for group in &groups {
-        until(group, "three voters and a leader", |state| state.voters.len() == 3 && state.leader == Some(ids[0]))
-            .await;
+        until(group, "three voters and a leader", |state| {
+            state.voters.len() == 3 && state.leader == Some(ids[0])
+        })
+        .await;
     }
     groups
 }
 
-/// Writes through a leader. One that has just been elected sends the writer away until a majority has answered it.
+/// Writes through a leader. One that has just been elected sends the writer away until a majority
+/// has answered it.
 async fn write(group: &Group) {
     let proposal = Proposal {
         request: None,
@@ -249,7 +268,8 @@ async fn a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_is_back()
     let groups = three(&net, &tasks).await;
     let before = groups[0].leader_state();
     net.cut.lock().insert(MasterId(3));
-    until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 20).await;
+    until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 20)
+        .await;
     for _ in 0..20 {
         write(&groups[0]).await;
     }
@@ -280,16 +300,23 @@ async fn disks_that_hang_depose_no_leader() {
     let hanging = [2, 3].map(|id| net.disk(MasterId(id)).hang());
     let leader = groups[0].clone();
     let written = tokio::spawn(async move { write(&leader).await });
-    until(&groups[1], "an entry that its disk does not take", |state| state.last_log > before.last_log).await;
+    until(&groups[1], "an entry that its disk does not take", |state| {
+        state.last_log > before.last_log
+    })
+    .await;
     // In that time two leaders are elected if heartbeats go unheard.
     follow(&groups[1], 15).await;
-    let answers = |state: &LeaderState| state.quorum_age.is_some_and(|age| age < Duration::from_millis(500));
+    let answers =
+        |state: &LeaderState| state.quorum_age.is_some_and(|age| age < Duration::from_millis(500));
     until(&groups[0], "a majority that answers", answers).await;
     assert!(!written.is_finished(), "no majority has it on its disks");
     drop(hanging);
     written.await.expect("it is written in the end");
     follow(&groups[2], 5).await;
-    assert!(groups.iter().all(|group| group.leader_state().term == before.term), "there was no election");
+    assert!(
+        groups.iter().all(|group| group.leader_state().term == before.term),
+        "there was no election"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -297,13 +324,17 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
     let net = Arc::new(Net::default());
     let tasks = TaskTracker::new();
     let groups = three(&net, &tasks).await;
-    assert!(groups[0].leading().is_settled && !groups[1].leading().is_settled, "only a leader settles anything");
+    assert!(
+        groups[0].leading().is_settled && !groups[1].leading().is_settled,
+        "only a leader settles anything"
+    );
     // Heartbeats alone carry it on, again and again.
     let second = follow(&groups[1], 5).await;
     let third = follow(&groups[2], 5).await;
     assert!(second.is_some() && third.is_some());
     net.cut.lock().insert(MasterId(3));
-    until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 5).await;
+    until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 5)
+        .await;
     let stopped = groups[2].current();
     write(&groups[0]).await;
     follow(&groups[1], 5).await;
@@ -326,7 +357,15 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     group.bootstrap(id, &address(id)).await.expect("the only member");
     until(&group, "a leader", |state| state.is_self).await;
     let shares = Keyring::of_shares(None);
-    let consensus = Consensus::new(id, shares, group, mesh, Arc::new(SystemClock::new()), Arc::new(SystemEntropy), LEVEL);
+    let consensus = Consensus::new(
+        id,
+        shares,
+        group,
+        mesh,
+        Arc::new(SystemClock::new()),
+        Arc::new(SystemEntropy),
+        LEVEL,
+    );
     consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
 
     let value = Some(Value::String("x".repeat(FLOOD_BYTES)));

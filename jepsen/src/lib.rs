@@ -8,7 +8,8 @@
 //!   command  the subcommands of `saltern-jepsen`
 //! ```
 //!
-//! **It refuses** to pass a run that showed nothing, or to guess an outcome that the client never learned.
+//! **It refuses** to pass a run that showed nothing, or to guess an outcome that the client never
+//! learned.
 
 pub mod attack;
 pub mod check;

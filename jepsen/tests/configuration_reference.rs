@@ -202,8 +202,10 @@ fn the_minion_uses_the_documented_defaults() {
 
     assert_documented_defaults_apply::<MinionKeys, _>(|yaml| {
         fs::write(&path, yaml).expect("the file is written");
-        let flags = saltern_minion::config::Flags { config: Some(path.clone()), ..Default::default() };
-        let mut config = saltern_minion::config::load(flags, std::iter::empty(), "web-1").expect(yaml);
+        let flags =
+            saltern_minion::config::Flags { config: Some(path.clone()), ..Default::default() };
+        let mut config =
+            saltern_minion::config::load(flags, std::iter::empty(), "web-1").expect(yaml);
 
         // Template options are passed on as written, because the renderer has their defaults.
         config.states.options.clear();

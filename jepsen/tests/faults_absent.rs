@@ -1,8 +1,10 @@
-//! Fault points are where they are said to be, and neither they nor planted bugs are in any release.
+//! Fault points are where they are said to be, and neither they nor planted bugs are in any
+//! release.
 //!
-//! A release is `cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`. Three things keep both out of
-//! it: no crate of it asks for the features, they do not compile without debug assertions, and without them the macro and the
-//! question leave nothing behind. Each has a test, and each test a control that shows that it can fail.
+//! A release is `cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`. Three
+//! things keep both out of it: no crate of it asks for the features, they do not compile without
+//! debug assertions, and without them the macro and the question leave nothing behind. Each has a
+//! test, and each test a control that shows that it can fail.
 
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_wire::testing::fault::{POINTS, Program};
@@ -23,7 +25,13 @@ fn cargo() -> String {
 /// The features of `saltern-wire` that building these packages turns on, as cargo resolves them.
 fn features_of_wire(packages: &[&str]) -> String {
     let mut command = Command::new(cargo());
-    command.current_dir(root()).args(["tree", "--locked", "--offline", "--edges", "normal,build,features"]);
+    command.current_dir(root()).args([
+        "tree",
+        "--locked",
+        "--offline",
+        "--edges",
+        "normal,build,features",
+    ]);
     command.args(["--invert", "saltern-wire", "--prefix", "none"]);
     for package in packages {
         command.args(["--package", package]);
@@ -36,7 +44,8 @@ fn features_of_wire(packages: &[&str]) -> String {
 #[test]
 fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
     let release = ["saltern-cluster", "saltern-minion", "saltern-cli", "saltern-swarm"];
-    let mut trees: Vec<String> = release.iter().map(|package| features_of_wire(&[package])).collect();
+    let mut trees: Vec<String> =
+        release.iter().map(|package| features_of_wire(&[package])).collect();
     trees.push(features_of_wire(&release));
     let tests = features_of_wire(&["saltern-jepsen"]);
     for wanted in ["saltern-wire feature \"faults\"", "saltern-wire feature \"planted\""] {
@@ -48,11 +57,20 @@ fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
     }
 }
 
-/// What the compiler says about the crate `saltern-wire` with `feature`. It is given none of the crate's dependencies, and
-/// complains about that as well; what is looked for is said before.
+/// What the compiler says about the crate `saltern-wire` with `feature`. It is given none of the
+/// crate's dependencies, and complains about that as well; what is looked for is said before.
 fn complaints(feature: &str, debug_assertions: &str, dir: &Path) -> String {
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
-    command.args(["--edition", "2024", "--crate-type", "lib", "--crate-name", "wire", "--emit", "metadata"]);
+    command.args([
+        "--edition",
+        "2024",
+        "--crate-type",
+        "lib",
+        "--crate-name",
+        "wire",
+        "--emit",
+        "metadata",
+    ]);
     let feature = format!("feature=\"{feature}\"");
     let assertions = format!("debug-assertions={debug_assertions}");
     command.args(["--cfg", &feature, "-C", &assertions]);
@@ -80,8 +98,8 @@ fn neither_compiles_without_debug_assertions() {
     assert!(!release.contains("debug-assertions = true"), "releases have none: {release}");
 }
 
-/// A program that passes every fault point and asks for every planted bug, compiled without the features; `more` is added to
-/// its `main`.
+/// A program that passes every fault point and asks for every planted bug, compiled without the
+/// features; `more` is added to its `main`.
 fn program(dir: &Path, more: &str) -> Vec<u8> {
     // The macro `fault_point!` expects its module at `crate::testing::fault`.
     let testing = root().join("pubsub/wire/src/testing");
@@ -96,7 +114,11 @@ fn program(dir: &Path, more: &str) -> Vec<u8> {
     for point in POINTS {
         let _ = writeln!(text, "    fault_point!({:?});", point.name);
         if point.fallible {
-            let _ = writeln!(text, "    fault_point!({:?}, cause => panic!(\"{{cause}}\"));", point.name);
+            let _ = writeln!(
+                text,
+                "    fault_point!({:?}, cause => panic!(\"{{cause}}\"));",
+                point.name
+            );
         }
     }
     text.push_str(more);
@@ -105,8 +127,11 @@ fn program(dir: &Path, more: &str) -> Vec<u8> {
     let built = dir.join("passes");
     std::fs::write(&source, text).expect("a file");
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
-    let output =
-        command.args(["--edition", "2024", "-C", "debug-assertions=no", "-o"]).arg(&built).arg(&source).output();
+    let output = command
+        .args(["--edition", "2024", "-C", "debug-assertions=no", "-o"])
+        .arg(&built)
+        .arg(&source)
+        .output();
     let output = output.expect("rustc runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     std::fs::read(built).expect("a program")
@@ -121,14 +146,23 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
     let dir = tempfile::tempdir().expect("a directory");
     let without = program(dir.path(), "");
     for point in POINTS {
-        assert!(!holds(&without, point.name), "{} is in a program without fault points", point.name);
+        assert!(
+            !holds(&without, point.name),
+            "{} is in a program without fault points",
+            point.name
+        );
     }
     for (bug, name) in planted::ALL {
         assert!(!holds(&without, name), "{bug:?} is in a program without planted bugs");
     }
-    assert!(!holds(&without, "SALTERN_PLANTED"), "the variable is in a program without planted bugs");
-    let control =
-        program(dir.path(), "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n");
+    assert!(
+        !holds(&without, "SALTERN_PLANTED"),
+        "the variable is in a program without planted bugs"
+    );
+    let control = program(
+        dir.path(),
+        "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n",
+    );
     assert!(holds(&control, POINTS[0].name), "the control: a name that is used is found");
     let binaries = Binaries::find().expect("the programs are built");
     let master = std::fs::read(binaries.master);
@@ -140,10 +174,17 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
             Program::Master => &master,
             Program::Minion | Program::Supervisor => &minion,
         };
-        assert!(holds(program, point.name), "{} is missing in the program of the tests", point.name);
+        assert!(
+            holds(program, point.name),
+            "{} is missing in the program of the tests",
+            point.name
+        );
     }
     for (bug, name) in planted::ALL {
-        assert!(holds(&master, name) && holds(&minion, name), "{bug:?} is missing in the programs of the tests");
+        assert!(
+            holds(&master, name) && holds(&minion, name),
+            "{bug:?} is missing in the programs of the tests"
+        );
     }
 }
 
@@ -195,11 +236,14 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
         for file in found {
             let fits = match point.program {
                 Program::Master => {
-                    file.starts_with("cluster/") || file.starts_with("store/") || file.starts_with("pubsub/")
+                    file.starts_with("cluster/")
+                        || file.starts_with("store/")
+                        || file.starts_with("pubsub/")
                 }
                 Program::Minion => file.starts_with("minion/") && !file.ends_with("supervisor.rs"),
                 Program::Supervisor => {
-                    file.ends_with("minion/src/supervisor.rs") || file.ends_with("minion/src/outbox.rs")
+                    file.ends_with("minion/src/supervisor.rs")
+                        || file.ends_with("minion/src/outbox.rs")
                 }
             };
             assert!(fits, "{} of {:?} is in {file}", point.name, point.program);
@@ -236,7 +280,10 @@ fn every_planted_bug_has_its_place() {
     for (file, text) in &files {
         for after in text.split("planted::is(Planted::").skip(1) {
             let bug = after.split(')').next().unwrap_or_default();
-            assert!(planted::ALL.iter().any(|(known, _)| format!("{known:?}") == bug), "{bug} in {file}");
+            assert!(
+                planted::ALL.iter().any(|(known, _)| format!("{known:?}") == bug),
+                "{bug} in {file}"
+            );
         }
     }
 }

@@ -1,7 +1,9 @@
-//! The repository itself, checked: who may import whom, which words stay in which directory, what every file has to begin with.
+//! The repository itself, checked: who may import whom, which words stay in which directory, what
+//! every file has to begin with.
 //!
-//! Each check is a pure function from files to complaints. Its test runs it on the repository, where it must find nothing,
-//! and on a made-up offence, where it must find that: a check that cannot complain is none.
+//! Each check is a pure function from files to complaints. Its test runs it on the repository,
+//! where it must find nothing, and on a made-up offence, where it must find that: a check that
+//! cannot complain is none.
 
 mod tidy {
     pub mod manifest;
@@ -86,7 +88,11 @@ fn clean(complaints: Vec<String>) {
 /// Asserts that a check noticed: one complaint, with these words in it.
 fn noticed(complaints: &[String], words: &[&str]) {
     assert_eq!(complaints.len(), 1, "expected exactly one complaint: {complaints:#?}");
-    assert!(words.iter().all(|word| complaints[0].contains(word)), "{words:?} are not all in: {}", complaints[0]);
+    assert!(
+        words.iter().all(|word| complaints[0].contains(word)),
+        "{words:?} are not all in: {}",
+        complaints[0]
+    );
 }
 
 fn manifests(files: &[File]) -> BTreeMap<String, Manifest> {
@@ -100,8 +106,9 @@ fn manifests(files: &[File]) -> BTreeMap<String, Manifest> {
 
 /// The crate that a path belongs to: the longest directory that holds it.
 fn owner(path: &str) -> Option<(&'static str, u8)> {
-    let inside =
-        FLOORS.iter().filter(|(_, dir, _)| path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/')));
+    let inside = FLOORS
+        .iter()
+        .filter(|(_, dir, _)| path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/')));
     inside.max_by_key(|(_, dir, _)| dir.len()).map(|(name, _, floor)| (*name, *floor))
 }
 
@@ -110,11 +117,13 @@ fn upward_imports(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     let mut judge = |place: String, name: &str, floor: u8, used: &str| {
         let Some((_, _, its)) = FLOORS.iter().find(|(known, _, _)| *known == used) else {
-            return complaints.push(format!("{place}: {used} is no crate of this workspace; name it in FLOORS"));
+            return complaints
+                .push(format!("{place}: {used} is no crate of this workspace; name it in FLOORS"));
         };
         if used != name && *its >= floor {
             complaints.push(format!(
-                "{place}: {name} (floor {floor}) uses {used} (floor {its}); only lower floors may be used"
+                "{place}: {name} (floor {floor}) uses {used} (floor {its}); \
+                 only lower floors may be used"
             ));
         }
     };
@@ -128,10 +137,18 @@ fn upward_imports(files: &[File]) -> Vec<String> {
         let Some((name, floor)) = owner(&file.path) else { continue };
         let code = code(&file.text);
         for (at, line) in code.lines().enumerate() {
-            for word in line.split(|c: char| !tidy::source::is_word(c)).filter(|word| word.starts_with("saltern_")) {
+            for word in line
+                .split(|c: char| !tidy::source::is_word(c))
+                .filter(|word| word.starts_with("saltern_"))
+            {
                 // Names of metrics and of fields are texts and fields: only a path is an import.
                 if line.contains(&format!("{word}::")) || line.contains(&format!("use {word}")) {
-                    judge(format!("{}:{}", file.path, at + 1), name, floor, &word.replace('_', "-"));
+                    judge(
+                        format!("{}:{}", file.path, at + 1),
+                        name,
+                        floor,
+                        &word.replace('_', "-"),
+                    );
                 }
             }
         }
@@ -144,9 +161,13 @@ fn no_crate_imports_upward() {
     clean(upward_imports(&repository()));
     let sideways = File::made_up("minion/src/agent.rs", "//! x\nuse saltern_cluster::Node;\n");
     noticed(&upward_imports(&[sideways]), &["minion/src/agent.rs:2", "saltern-cluster", "floor 5"]);
-    let manifest = File::made_up("pubsub/wire/Cargo.toml", "[dependencies]\nsaltern-store.workspace = true\n");
+    let manifest =
+        File::made_up("pubsub/wire/Cargo.toml", "[dependencies]\nsaltern-store.workspace = true\n");
     noticed(&upward_imports(&[manifest]), &["pubsub/wire/Cargo.toml", "saltern-store"]);
-    let down = File::made_up("cluster/src/a.rs", "//! x\nuse saltern_store::Tables; // saltern_jepsen::real\n");
+    let down = File::made_up(
+        "cluster/src/a.rs",
+        "//! x\nuse saltern_store::Tables; // saltern_jepsen::real\n",
+    );
     clean(upward_imports(&[down]));
 }
 
@@ -160,16 +181,19 @@ fn strayed_words(files: &[File]) -> Vec<String> {
                 continue;
             }
             let strayed = code.lines().enumerate().filter(|(_, line)| names(line, word));
-            complaints
-                .extend(strayed.map(|(at, _)| {
-                    format!("{}:{}: `{word}` is named only in {}", file.path, at + 1, homes.join(", "))
-                }));
+            complaints.extend(strayed.map(|(at, _)| {
+                format!("{}:{}: `{word}` is named only in {}", file.path, at + 1, homes.join(", "))
+            }));
         }
     }
     for (name, manifest) in manifests(files) {
         for (dependency, homes) in CONFINED_DEPENDENCIES {
             if !homes.contains(&name.as_str()) && manifest.all().any(|used| used == dependency) {
-                complaints.push(format!("{}: only {} may depend on {dependency}", manifest.path, homes.join(", ")));
+                complaints.push(format!(
+                    "{}: only {} may depend on {dependency}",
+                    manifest.path,
+                    homes.join(", ")
+                ));
             }
         }
     }
@@ -179,17 +203,24 @@ fn strayed_words(files: &[File]) -> Vec<String> {
 #[test]
 fn confined_words_stay_at_home() {
     clean(strayed_words(&repository()));
-    let raft = File::made_up("cluster/consensus/src/handle/mod.rs", "//! By openraft.\nfn f() { openraft::new(); }\n");
+    let raft = File::made_up(
+        "cluster/consensus/src/handle/mod.rs",
+        "//! By openraft.\nfn f() { openraft::new(); }\n",
+    );
     noticed(
         &strayed_words(&[raft]),
         &["cluster/consensus/src/handle/mod.rs:2", "openraft", "cluster/consensus/src/raft/"],
     );
-    let clock = File::made_up("minion/src/agent.rs", "//! x\nlet now = tokio::time::Instant::now();\n");
+    let clock =
+        File::made_up("minion/src/agent.rs", "//! x\nlet now = tokio::time::Instant::now();\n");
     noticed(&strayed_words(&[clock]), &["minion/src/agent.rs:2", "pubsub/src/clock.rs"]);
-    let prose =
-        File::made_up("ops/cli/src/a.rs", "//! x\n// ZeroMQ, by zeromq, asks Instant::now()\nlet a = \"rocksdb\";\n");
+    let prose = File::made_up(
+        "ops/cli/src/a.rs",
+        "//! x\n// ZeroMQ, by zeromq, asks Instant::now()\nlet a = \"rocksdb\";\n",
+    );
     clean(strayed_words(&[prose]));
-    let manifest = File::made_up("ops/cli/Cargo.toml", "[dev-dependencies]\nrocksdb.workspace = true\n");
+    let manifest =
+        File::made_up("ops/cli/Cargo.toml", "[dev-dependencies]\nrocksdb.workspace = true\n");
     noticed(&strayed_words(&[manifest]), &["ops/cli/Cargo.toml", "rocksdb"]);
 }
 
@@ -216,8 +247,9 @@ fn linked_against_the_rule(files: &[File]) -> Vec<String> {
             }
         }
         let wrong = unlinked.iter().filter(|name| reached.contains(**name));
-        complaints
-            .extend(wrong.map(|name| format!("{program} links {name}, directly or through another crate of ours")));
+        complaints.extend(wrong.map(|name| {
+            format!("{program} links {name}, directly or through another crate of ours")
+        }));
     }
     complaints
 }
@@ -225,7 +257,10 @@ fn linked_against_the_rule(files: &[File]) -> Vec<String> {
 #[test]
 fn small_programs_stay_small() {
     clean(linked_against_the_rule(&repository()));
-    let ops = File::made_up("ops/cli/Cargo.toml", "[dependencies]\nsaltern-store = { workspace = true }\n");
+    let ops = File::made_up(
+        "ops/cli/Cargo.toml",
+        "[dependencies]\nsaltern-store = { workspace = true }\n",
+    );
     let store = File::made_up("store/Cargo.toml", "[dependencies]\nrocksdb.workspace = true\n");
     noticed(&linked_against_the_rule(&[ops, store]), &["saltern-cli", "rocksdb"]);
 }
@@ -234,11 +269,18 @@ fn small_programs_stay_small() {
 fn headless(files: &[File]) -> Vec<String> {
     let head = |file: &&File| {
         let first = file.text.lines().next().unwrap_or_default();
-        first.strip_prefix("//! ").is_none_or(|head| head.trim().is_empty() || head.trim() == "Placeholder.")
+        first
+            .strip_prefix("//! ")
+            .is_none_or(|head| head.trim().is_empty() || head.trim() == "Placeholder.")
     };
     let headless = files.iter().filter(|file| file.is_rust()).filter(head);
     headless
-        .map(|file| format!("{}: begin with `//! ` and what the file is, its invariants, what it refuses", file.path))
+        .map(|file| {
+            format!(
+                "{}: begin with `//! ` and what the file is, its invariants, what it refuses",
+                file.path
+            )
+        })
         .collect()
 }
 
@@ -246,7 +288,10 @@ fn headless(files: &[File]) -> Vec<String> {
 fn every_file_says_what_it_is() {
     clean(headless(&repository()));
     noticed(&headless(&[File::made_up("store/src/a.rs", "use std::fmt;\n")]), &["store/src/a.rs"]);
-    noticed(&headless(&[File::made_up("store/src/a.rs", "//!\nuse std::fmt;\n")]), &["store/src/a.rs"]);
+    noticed(
+        &headless(&[File::made_up("store/src/a.rs", "//!\nuse std::fmt;\n")]),
+        &["store/src/a.rs"],
+    );
 }
 
 /// Work that was put off: macros and attributes in code, marks in any text.
@@ -256,14 +301,20 @@ fn postponed(files: &[File]) -> Vec<String> {
     let calls = ["todo!(", "unimplemented!(", "#[ignore"];
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.path != "Cargo.lock") {
-        let marked = file.lines().filter_map(|(at, line)| Some((at, marks.iter().find(|mark| names(line, mark))?)));
-        complaints.extend(marked.map(|(at, mark)| format!("{}:{at}: `{mark}`: do it, or leave it out", file.path)));
+        let marked = file
+            .lines()
+            .filter_map(|(at, line)| Some((at, marks.iter().find(|mark| names(line, mark))?)));
+        complaints.extend(
+            marked
+                .map(|(at, mark)| format!("{}:{at}: `{mark}`: do it, or leave it out", file.path)),
+        );
         if file.is_rust() {
             let code = code(&file.text);
             for (at, line) in code.lines().enumerate() {
                 let found = calls.iter().filter(|call| line.contains(**call));
-                complaints
-                    .extend(found.map(|call| format!("{}:{}: `{call}`: do it, or leave it out", file.path, at + 1)));
+                complaints.extend(found.map(|call| {
+                    format!("{}:{}: `{call}`: do it, or leave it out", file.path, at + 1)
+                }));
             }
         }
     }
@@ -274,8 +325,14 @@ fn postponed(files: &[File]) -> Vec<String> {
 fn nothing_is_put_off() {
     clean(postponed(&repository()));
     let file = |text| [File::made_up("store/src/a.rs", text)];
-    noticed(&postponed(&file(concat!("//! x\nfn f() {\n    to", "do!()\n}\n"))), &["store/src/a.rs:3"]);
-    noticed(&postponed(&file("//! x\n#[test]\n#[ignore = \"slow\"]\nfn f() {}\n")), &["store/src/a.rs:3", "ignore"]);
+    noticed(
+        &postponed(&file(concat!("//! x\nfn f() {\n    to", "do!()\n}\n"))),
+        &["store/src/a.rs:3"],
+    );
+    noticed(
+        &postponed(&file("//! x\n#[test]\n#[ignore = \"slow\"]\nfn f() {}\n")),
+        &["store/src/a.rs:3", "ignore"],
+    );
     noticed(&postponed(&file(concat!("//! x\n// FIX", "ME later\n"))), &["store/src/a.rs:2"]);
 }
 
@@ -283,22 +340,36 @@ fn nothing_is_put_off() {
 fn there_are_six_dirs() {
     let mut dirs = top_dirs();
     dirs.sort();
-    assert_eq!(dirs, DIRS, "the top level is fixed: a new concern goes into the directory of its owner");
+    assert_eq!(
+        dirs, DIRS,
+        "the top level is fixed: a new concern goes into the directory of its owner"
+    );
 }
 
 /// Paths that exist on one machine only.
 fn private_paths(files: &[File]) -> Vec<String> {
-    let private = [concat!("/ro", "ot/"), concat!("/wo", "rk/"), concat!("/ho", "me/"), concat!("/Us", "ers/")];
+    let private = [
+        concat!("/ro", "ot/"),
+        concat!("/wo", "rk/"),
+        concat!("/ho", "me/"),
+        concat!("/Us", "ers/"),
+    ];
     let mut complaints = Vec::new();
     for file in files {
         for (at, line) in file.lines() {
             let stands = |path: &&&str| {
                 line.match_indices(**path).any(|(at, _)| {
-                    !line[..at].chars().next_back().is_some_and(|c| tidy::source::is_word(c) || "./}~)-".contains(c))
+                    !line[..at]
+                        .chars()
+                        .next_back()
+                        .is_some_and(|c| tidy::source::is_word(c) || "./}~)-".contains(c))
                 })
             };
             let found = private.iter().filter(stands);
-            complaints.extend(found.map(|path| format!("{}:{at}: `{path}` exists on one machine only", file.path)));
+            complaints
+                .extend(found.map(|path| {
+                    format!("{}:{at}: `{path}` exists on one machine only", file.path)
+                }));
         }
     }
     complaints
@@ -312,10 +383,12 @@ fn no_path_of_one_machine() {
     clean(private_paths(&file(concat!("cd \"$directory/wo", "rk/a\"\n"))));
 }
 
-/// Dependencies that CONTRIBUTING does not account for, rows that account for nothing, entries that no crate uses, and
-/// versions that stand outside the workspace's table.
+/// Dependencies that CONTRIBUTING does not account for, rows that account for nothing, entries that
+/// no crate uses, and versions that stand outside the workspace's table.
 fn unaccounted(files: &[File]) -> Vec<String> {
-    let text = |path: &str| files.iter().find(|file| file.path == path).map_or("", |file| file.text.as_str());
+    let text = |path: &str| {
+        files.iter().find(|file| file.path == path).map_or("", |file| file.text.as_str())
+    };
     let declared = workspace_dependencies(text("Cargo.toml"));
     let rows = text("CONTRIBUTING.md").lines().filter_map(|line| {
         let cells: Vec<&str> = line.strip_prefix("| `")?.split('|').map(str::trim).collect();
@@ -328,19 +401,25 @@ fn unaccounted(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for name in declared.iter().filter(|name| !name.starts_with("saltern-")) {
         if rows.get(name) != Some(&true) {
-            complaints.push(format!("CONTRIBUTING.md: the table has no full row for `{name}`: crate, licence, reason"));
+            complaints.push(format!(
+                "CONTRIBUTING.md: the table has no full row for `{name}`: crate, licence, reason"
+            ));
         }
         if !used.contains(name.as_str()) {
             complaints.push(format!("Cargo.toml: no crate uses {name}"));
         }
     }
     let stale = rows.keys().filter(|name| !declared.contains(*name));
-    complaints
-        .extend(stale.map(|name| format!("CONTRIBUTING.md: `{name}` is no dependency of the workspace (any more)")));
+    complaints.extend(stale.map(|name| {
+        format!("CONTRIBUTING.md: `{name}` is no dependency of the workspace (any more)")
+    }));
     for manifest in manifests.values() {
         let own = manifest.unshared.iter();
         complaints.extend(own.map(|line| {
-            format!("{}:{line}: versions stand in the root Cargo.toml: write `.workspace`", manifest.path)
+            format!(
+                "{}:{line}: versions stand in the root Cargo.toml: write `.workspace`",
+                manifest.path
+            )
         }));
     }
     complaints
@@ -371,13 +450,16 @@ fn shared_kinds(files: &[File]) -> Vec<String> {
     for file in files.iter().filter(|file| file.is_rust() && file.path.contains("src/")) {
         let code = code(&file.text);
         for (at, line) in code.lines().enumerate() {
-            let number =
-                line.trim().strip_prefix("const KIND: u8 = ").and_then(|rest| rest.trim_end_matches(';').parse().ok());
+            let number = line
+                .trim()
+                .strip_prefix("const KIND: u8 = ")
+                .and_then(|rest| rest.trim_end_matches(';').parse().ok());
             // From 250 on they belong to unit tests, whose records are not kept.
             let Some(number) = number.filter(|number| *number < 250) else { continue };
             let place = format!("{}:{}", file.path, at + 1);
             match known.get(&number) {
-                Some(other) => complaints.push(format!("{place}: kind {number} belongs to the record at {other}")),
+                Some(other) => complaints
+                    .push(format!("{place}: kind {number} belongs to the record at {other}")),
                 None => drop(known.insert(number, place)),
             }
         }
@@ -389,21 +471,27 @@ fn shared_kinds(files: &[File]) -> Vec<String> {
 fn every_kind_of_record_has_its_own_number() {
     clean(shared_kinds(&repository()));
     let one = File::made_up("store/src/a.rs", "//! x\n    const KIND: u8 = 60;\n");
-    let two = File::made_up("store/src/b.rs", "//! x\n    const KIND: u8 = 60;\n    const KIND: u8 = 61;\n");
+    let two = File::made_up(
+        "store/src/b.rs",
+        "//! x\n    const KIND: u8 = 60;\n    const KIND: u8 = 61;\n",
+    );
     noticed(&shared_kinds(&[one, two]), &["store/src/b.rs:2", "store/src/a.rs:2", "kind 60"]);
 }
 
 /// Scripts that cannot be run.
 fn lame_scripts(files: &[File]) -> Vec<String> {
     let lame = files.iter().filter(|file| file.text.starts_with("#!/") && !file.executable);
-    lame.map(|file| format!("{}: a script that is not executable; chmod +x it", file.path)).collect()
+    lame.map(|file| format!("{}: a script that is not executable; chmod +x it", file.path))
+        .collect()
 }
 
 #[test]
 fn every_script_is_executable() {
     let files = repository();
     clean(lame_scripts(&files));
-    for script in ["ops/setup", "ops/demo", "ops/test", "ops/bench", "jepsen/select-tests", ".ci/run"] {
+    for script in
+        ["ops/setup", "ops/demo", "ops/test", "ops/bench", "jepsen/select-tests", ".ci/run"]
+    {
         assert!(files.iter().any(|file| file.path == script), "{script} is gone");
     }
     noticed(&lame_scripts(&[File::made_up("ops/x", "#!/usr/bin/env bash\n")]), &["ops/x"]);
@@ -412,8 +500,9 @@ fn every_script_is_executable() {
 /// Links in prose to files that are not there.
 fn dead_links(files: &[File]) -> Vec<String> {
     let known: BTreeSet<&str> = files.iter().map(|file| file.path.as_str()).collect();
-    let exists =
-        |path: &str| known.contains(path) || files.iter().any(|file| file.path.starts_with(&format!("{path}/")));
+    let exists = |path: &str| {
+        known.contains(path) || files.iter().any(|file| file.path.starts_with(&format!("{path}/")))
+    };
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
         let dir = file.path.rsplit_once('/').map_or("", |(dir, _)| dir);
@@ -433,7 +522,8 @@ fn dead_links(files: &[File]) -> Vec<String> {
                 }
                 let path = parts.join("/");
                 if !exists(&path) {
-                    complaints.push(format!("{}:{at}: the link to {target} leads nowhere", file.path));
+                    complaints
+                        .push(format!("{}:{at}: the link to {target} leads nowhere", file.path));
                 }
             }
         }
@@ -443,12 +533,14 @@ fn dead_links(files: &[File]) -> Vec<String> {
 
 /// Files and directories that the documents name in backquotes and that are not there.
 fn phantom_paths(files: &[File]) -> Vec<String> {
-    let exists = |path: &str| files.iter().any(|file| file.path == path || file.path.starts_with(&format!("{path}/")));
+    let exists = |path: &str| {
+        files.iter().any(|file| file.path == path || file.path.starts_with(&format!("{path}/")))
+    };
     let mut complaints = Vec::new();
-    for file in files
-        .iter()
-        .filter(|file| ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "jepsen/PROMISES.md"].contains(&&*file.path))
-    {
+    for file in files.iter().filter(|file| {
+        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "jepsen/PROMISES.md"]
+            .contains(&&*file.path)
+    }) {
         for (at, line) in file.lines() {
             for word in line.split('`').skip(1).step_by(2) {
                 let path = word.trim_end_matches('/');
@@ -468,11 +560,21 @@ fn documents_name_what_exists() {
     let files = repository();
     clean(dead_links(&files));
     clean(phantom_paths(&files));
-    let linking = |text| [File::made_up("ops/docs/README.md", text), File::made_up("ops/docs/adr/0001-a.md", "# a\n")];
+    let linking = |text| {
+        [
+            File::made_up("ops/docs/README.md", text),
+            File::made_up("ops/docs/adr/0001-a.md", "# a\n"),
+        ]
+    };
     noticed(&dead_links(&linking("[b](adr/0002-b.md)\n")), &["ops/docs/README.md:1", "0002"]);
     clean(dead_links(&linking("[a](adr/0001-a.md#x), [all](adr/), [web](https://example.org/)\n")));
-    let naming = |text| [File::made_up("ARCHITECTURE.md", text), File::made_up("store/src/view.rs", "//! x\n")];
-    noticed(&phantom_paths(&naming("`store/src/eye.rs`\n")), &["ARCHITECTURE.md:1", "store/src/eye.rs"]);
+    let naming = |text| {
+        [File::made_up("ARCHITECTURE.md", text), File::made_up("store/src/view.rs", "//! x\n")]
+    };
+    noticed(
+        &phantom_paths(&naming("`store/src/eye.rs`\n")),
+        &["ARCHITECTURE.md:1", "store/src/eye.rs"],
+    );
     clean(phantom_paths(&naming("`store/src/view.rs`, `store/src/`, `store/src/{a,b}.rs`\n")));
 }
 

@@ -5,14 +5,16 @@
 //!   credit   given on demand: want ─▶ … ─▶ credit                           a full outbox waits for its turn
 //! ```
 //!
-//! A fleet that comes back with full outboxes would otherwise send a thousand times what its masters can take, to be told to
-//! come back later. So what does not fit the window is asked for, and the master gives in turn.
+//! A fleet that comes back with full outboxes would otherwise send a thousand times what its
+//! masters can take, to be told to come back later. So what does not fit the window is asked for,
+//! and the master gives in turn.
 //!
-//! A master that gives credit says so before it grants its fan-out. Until then the minion cannot tell and uses only the window, so it
-//! never floods a master with its outbox on reconnecting.
+//! A master that gives credit says so before it grants its fan-out. Until then the minion cannot
+//! tell and uses only the window, so it never floods a master with its outbox on reconnecting.
 //!
-//! **Invariants.** A master that gives no credit is sent everything. At most one `Want` is open. What was charged to the
-//! window is given back when its call is over, whatever became of it; credit is spent once.
+//! **Invariants.** A master that gives no credit is sent everything. At most one `Want` is open.
+//! What was charged to the window is given back when its call is over, whatever became of it;
+//! credit is spent once.
 
 use saltern_wire::cast;
 use saltern_wire::limits::RETURN_WINDOW_BYTES;
@@ -124,7 +126,10 @@ mod tests {
         let early = credit.charge(1_000);
         credit.handle_credit(0);
         credit.handle_grant();
-        assert_eq!((credit.room(), credit.want(1 << 20)), (RETURN_WINDOW_BYTES - 1_000, Some(1 << 20)));
+        assert_eq!(
+            (credit.room(), credit.want(1 << 20)),
+            (RETURN_WINDOW_BYTES - 1_000, Some(1 << 20))
+        );
         credit.handle_over(early);
         assert_eq!(credit.room(), RETURN_WINDOW_BYTES);
     }

@@ -1,7 +1,8 @@
 //! Which outcomes go to the master next, and what its verdicts mean. Pure.
 //!
-//! **Invariants.** An outcome is in at most one call at a time; its parts go in order; it is done when every part has a
-//! verdict. Whatever a call's fate, an outcome is either done, set aside or waiting: none is lost here.
+//! **Invariants.** An outcome is in at most one call at a time; its parts go in order; it is done
+//! when every part has a verdict. Whatever a call's fate, an outcome is either done, set aside or
+//! waiting: none is lost here.
 
 use saltern_wire::JobId;
 use saltern_wire::job::{Recorded, ReturnPart};
@@ -73,7 +74,12 @@ pub struct Delivery {
 impl Delivery {
     /// Adds an outcome; one that is there already stays as it is.
     pub fn add(&mut self, jid: JobId, source: Source) {
-        self.items.entry(jid).or_insert(Item { source, next_part: 0, in_flight: false, suspect: false });
+        self.items.entry(jid).or_insert(Item {
+            source,
+            next_part: 0,
+            in_flight: false,
+            suspect: false,
+        });
     }
 
     /// Whether an outcome of `jid` waits.
@@ -95,7 +101,9 @@ impl Delivery {
     pub fn memory_bytes(&self) -> usize {
         let of = |item: &Item| match &item.source {
             Source::Disk => 0,
-            Source::Memory(parts) => parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum(),
+            Source::Memory(parts) => {
+                parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum()
+            }
         };
         self.items.values().map(of).sum()
     }
@@ -105,9 +113,9 @@ impl Delivery {
         self.is_short
     }
 
-    /// The next call, of at most `room` bytes: oldest outcomes first, as many as fit; one that does not fit blocks no others.
-    /// `load` reads an outcome's parts from the outbox, unless the first has more bytes than it is told. `None` if nothing
-    /// waits that fits.
+    /// The next call, of at most `room` bytes: oldest outcomes first, as many as fit; one that does
+    /// not fit blocks no others. `load` reads an outcome's parts from the outbox, unless the first
+    /// has more bytes than it is told. `None` if nothing waits that fits.
     pub fn next_call(
         &mut self,
         room: usize,
@@ -181,7 +189,8 @@ impl Delivery {
                     self.items.remove(jid);
                     settled.push(Settled::Done(*jid, source, *verdict));
                 }
-                // Every part was kept and the whole never came together: the record went in between. Send it again.
+                // Every part was kept and the whole never came together: the record went in
+                // between. Send it again.
                 None => item.next_part = 0,
             }
         }
@@ -197,7 +206,8 @@ impl Delivery {
         }
     }
 
-    /// The call was refused for good. Alone, an outcome is put aside; in company, each goes alone next time.
+    /// The call was refused for good. Alone, an outcome is put aside; in company, each goes alone
+    /// next time.
     pub fn handle_invalid(&mut self, flight: &Flight, reason: &str) -> Vec<Settled> {
         if let [(jid, _, _)] = flight.jobs[..] {
             let Some(item) = self.items.remove(&jid) else { return Vec::new() };
@@ -225,7 +235,13 @@ mod tests {
 
     fn parts(number: u64, len: usize) -> Vec<ReturnPart> {
         let value = Value::String("x".repeat(len));
-        let outcome = Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 0 };
+        let outcome = Outcome {
+            kind: OutcomeKind::Finished,
+            success: true,
+            retcode: 0,
+            value,
+            duration_ms: 0,
+        };
         ReturnPart::split(jid(number), &outcome).expect("below the limit")
     }
 
@@ -249,8 +265,9 @@ mod tests {
         while let Some((parts, flight)) = delivery.next_call(usize::MAX, none) {
             calls += 1;
             assert!(parts.iter().map(|part| part.body.len()).sum::<usize>() <= CALL_BYTES_MAX);
-            let verdict =
-                |part: &ReturnPart| if part.part + 1 == part.parts { Recorded::Committed } else { Recorded::Part };
+            let verdict = |part: &ReturnPart| {
+                if part.part + 1 == part.parts { Recorded::Committed } else { Recorded::Part }
+            };
             let verdicts: Vec<Recorded> = parts.iter().map(verdict).collect();
             done.extend(delivery.handle_recorded(&flight, &verdicts));
             assert!(calls < 20);
@@ -281,7 +298,10 @@ mod tests {
         assert_eq!(delivery.next_call(10_000, none), None);
         assert!(delivery.is_short(), "the large one has not gone");
         let (parts, flight) = delivery.next_call(200_000, none).expect("now it fits");
-        assert_eq!(flight.bytes, parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum::<usize>());
+        assert_eq!(
+            flight.bytes,
+            parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum::<usize>()
+        );
         assert!(!delivery.is_short(), "what cannot be read asks for no room");
     }
 
@@ -308,7 +328,10 @@ mod tests {
         let mut delivery = filled(&[10, 10]);
         let (_, flight) = delivery.next_call(usize::MAX, none).expect("two wait");
         assert_eq!(delivery.handle_recorded(&flight, &[Recorded::Duplicate]).len(), 1);
-        assert_eq!(delivery.next_call(usize::MAX, none).expect("one waits").1.jobs, [(jid(1), 1, 1)]);
+        assert_eq!(
+            delivery.next_call(usize::MAX, none).expect("one waits").1.jobs,
+            [(jid(1), 1, 1)]
+        );
     }
 
     #[test]

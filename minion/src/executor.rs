@@ -1,8 +1,10 @@
-//! Where functions run. Production gives each job a process of its own; tests and the simulation run jobs in the process.
+//! Where functions run. Production gives each job a process of its own; tests and the simulation
+//! run jobs in the process.
 //!
-//! **The contract.** [`Executor::start`] is called once for a jid in the life of a data directory, after its journal entry is
-//! on disk. The executor writes the job's outcome into the outbox before it says that the job ended. Once
-//! [`Executor::is_living`] has said no, the job runs nowhere and never will: the agent may report it as interrupted.
+//! **The contract.** [`Executor::start`] is called once for a jid in the life of a data directory,
+//! after its journal entry is on disk. The executor writes the job's outcome into the outbox before
+//! it says that the job ended. Once [`Executor::is_living`] has said no, the job runs nowhere and
+//! never will: the agent may report it as interrupted.
 
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
@@ -50,7 +52,8 @@ pub struct Work {
     pub output_bytes_max: u64,
     /// Who runs it: the supervisor's pid, 0 before it started.
     pub pid: u32,
-    /// The minion's grains and its settings for states. They go to the supervisor, not into the job's mark on disk.
+    /// The minion's grains and its settings for states. They go to the supervisor, not into the
+    /// job's mark on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<(Arc<Map>, StateSettings)>,
 }
@@ -102,15 +105,17 @@ pub trait Executor: Send + Sync + 'static {
         None
     }
 
-    /// Starts a job. When it ended, its outcome is in the outbox, unless a crash took it, and its jid is sent to `ended`.
+    /// Starts a job. When it ended, its outcome is in the outbox, unless a crash took it, and its
+    /// jid is sent to `ended`.
     fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()>;
 
-    /// Whether a job that an earlier agent started still runs. After a `false` it runs nowhere and never will.
+    /// Whether a job that an earlier agent started still runs. After a `false` it runs nowhere and
+    /// never will.
     fn is_living(&self, jid: JobId) -> io::Result<bool>;
 
-    /// Kills what a job that lives no more and has no outcome left running, and tells how many processes that were. It is
-    /// asked again until there are none; only then the job is reported as interrupted. A job that is a task of this process
-    /// leaves nothing.
+    /// Kills what a job that lives no more and has no outcome left running, and tells how many
+    /// processes that were. It is asked again until there are none; only then the job is reported
+    /// as interrupted. A job that is a task of this process leaves nothing.
     fn end_remains(&self, jid: JobId) -> io::Result<usize> {
         let _ = jid;
         Ok(0)
@@ -129,7 +134,8 @@ pub trait Executor: Send + Sync + 'static {
     fn end(&self, jid: JobId) -> io::Result<bool>;
 }
 
-/// Runs jobs as tasks of this process, with whatever clock the runtime has. A crash of the process takes them.
+/// Runs jobs as tasks of this process, with whatever clock the runtime has. A crash of the process
+/// takes them.
 pub struct InProcess {
     disk: Arc<dyn Disk>,
     outbox: PathBuf,
@@ -201,8 +207,16 @@ impl Executor for InProcess {
     }
 }
 
-/// The outcome of a job that was ended from outside. `processes` says what became of those, if it had any.
+/// The outcome of a job that was ended from outside. `processes` says what became of those, if it
+/// had any.
 pub fn killed(function: &str, processes: &str) -> Outcome {
-    let text = format!("{function} was ended by saltutil.kill_job. {processes}").trim_end().to_owned();
-    Outcome { kind: OutcomeKind::Finished, success: false, retcode: 143, value: Value::String(text), duration_ms: 0 }
+    let text =
+        format!("{function} was ended by saltutil.kill_job. {processes}").trim_end().to_owned();
+    Outcome {
+        kind: OutcomeKind::Finished,
+        success: false,
+        retcode: 143,
+        value: Value::String(text),
+        duration_ms: 0,
+    }
 }

@@ -1,17 +1,21 @@
-//! Whether the master list that this minion holds is known to be the newest one. Pure: time comes in.
+//! Whether the master list that this minion holds is known to be the newest one. Pure: time comes
+//! in.
 //!
-//! A minion that was off does not know which masters were removed meanwhile, and a removed master still has its certificate and a
-//! master list that lists it. So a starting minion asks which master list is the newest, and does not trust an older one. A majority of the
-//! masters signs the answer ([`saltern_wire::freshness`]), so any master may relay it.
+//! A minion that was off does not know which masters were removed meanwhile, and a removed master
+//! still has its certificate and a master list that lists it. So a starting minion asks which
+//! master list is the newest, and does not trust an older one. A majority of the masters signs the
+//! answer ([`saltern_wire::freshness`]), so any master may relay it.
 
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::freshness::{FreshnessError, FreshnessProof, Newest, Nonce};
 use std::time::Duration;
 
-/// An answer counts at least so long, whatever `auth_max_stale_seconds` says: there has to be time to ask again several times.
+/// An answer counts at least so long, whatever `auth_max_stale_seconds` says: there has to be time
+/// to ask again several times.
 const COUNTS_FOR_MIN: Duration = Duration::from_secs(300);
 
-/// How often the minion asks within the time that an answer counts, so that a majority may be away for most of it.
+/// How often the minion asks within the time that an answer counts, so that a majority may be away
+/// for most of it.
 const RENEWALS: u32 = 4;
 
 /// Pause before an unanswered question is repeated.
@@ -31,16 +35,24 @@ pub struct Freshness {
 struct Answer {
     nonce: Nonce,
     master_list: (u64, u64),
-    /// Its age counts from the drawing of the nonce: a master may hold a proof back until it has been removed.
+    /// Its age counts from the drawing of the nonce: a master may hold a proof back until it has
+    /// been removed.
     drawn: Duration,
     counts_for: Duration,
 }
 
 impl Freshness {
-    /// What to ask the master of a session that begins, or of one that stands, if it is time to. `draw` gives random bytes.
-    pub fn question(&mut self, begins: bool, now: Duration, draw: impl FnOnce() -> Nonce) -> Option<Nonce> {
-        let is_known =
-            self.newest.is_some_and(|answer| now.saturating_sub(answer.drawn) < answer.counts_for / RENEWALS);
+    /// What to ask the master of a session that begins, or of one that stands, if it is time to.
+    /// `draw` gives random bytes.
+    pub fn question(
+        &mut self,
+        begins: bool,
+        now: Duration,
+        draw: impl FnOnce() -> Nonce,
+    ) -> Option<Nonce> {
+        let is_known = self
+            .newest
+            .is_some_and(|answer| now.saturating_sub(answer.drawn) < answer.counts_for / RENEWALS);
         let is_asked = self.asked.is_some_and(|at| now.saturating_sub(at) < ASK_EVERY);
         if is_known || (is_asked && !begins) {
             return None;
@@ -50,7 +62,11 @@ impl Freshness {
     }
 
     /// Takes an answer in.
-    pub fn handle_proof(&mut self, ca: &PublicKey, proof: &FreshnessProof) -> Result<(), FreshnessError> {
+    pub fn handle_proof(
+        &mut self,
+        ca: &PublicKey,
+        proof: &FreshnessProof,
+    ) -> Result<(), FreshnessError> {
         // A question may be answered twice: the second proof adds nothing, and is not an error.
         let Some((nonce, drawn)) = self.nonce else { return Ok(()) };
         if self.newest.is_some_and(|answer| proof.verify(ca, &answer.nonce).is_ok()) {
@@ -58,14 +74,20 @@ impl Freshness {
         }
         let Newest { master_list, age_seconds_max, .. } = proof.verify(ca, &nonce)?;
         let counts_for = Duration::from_secs(age_seconds_max).max(COUNTS_FOR_MIN);
-        *self = Self { nonce: None, asked: None, newest: Some(Answer { nonce, master_list, drawn, counts_for }) };
+        *self = Self {
+            nonce: None,
+            asked: None,
+            newest: Some(Answer { nonce, master_list, drawn, counts_for }),
+        };
         Ok(())
     }
 
-    /// Whether `held`, a master list's generation and version, is known to be the newest, or was until lately.
+    /// Whether `held`, a master list's generation and version, is known to be the newest, or was
+    /// until lately.
     pub fn is_newest(&self, held: (u64, u64), now: Duration) -> bool {
-        self.newest
-            .is_some_and(|answer| held >= answer.master_list && now.saturating_sub(answer.drawn) < answer.counts_for)
+        self.newest.is_some_and(|answer| {
+            held >= answer.master_list && now.saturating_sub(answer.drawn) < answer.counts_for
+        })
     }
 }
 
@@ -82,9 +104,19 @@ mod tests {
         proof_for(24 * 3600, nonce, master_list, ca)
     }
 
-    fn proof_for(age_seconds_max: u64, nonce: Nonce, master_list: (u64, u64), ca: &Identity) -> FreshnessProof {
+    fn proof_for(
+        age_seconds_max: u64,
+        nonce: Nonce,
+        master_list: (u64, u64),
+        ca: &Identity,
+    ) -> FreshnessProof {
         let nonces = NonceTree::new(&[nonce]).root();
-        let newest = Newest { cluster: ClusterId::from_bytes([7; 16]), master_list, nonces, age_seconds_max };
+        let newest = Newest {
+            cluster: ClusterId::from_bytes([7; 16]),
+            master_list,
+            nonces,
+            age_seconds_max,
+        };
         FreshnessProof { newest: Signed::new(&newest, ca), leaf: 0, beside: Vec::new() }
     }
 
@@ -95,14 +127,22 @@ mod tests {
         assert!(!freshness.is_newest((1, 3), HOUR));
         let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
         assert_eq!(freshness.question(false, HOUR, || [8; 32]), None, "it was asked a moment ago");
-        assert_eq!(freshness.question(true, HOUR, || [8; 32]), Some(nonce), "another master is asked the same");
+        assert_eq!(
+            freshness.question(true, HOUR, || [8; 32]),
+            Some(nonce),
+            "another master is asked the same"
+        );
         let recorded = proof([5; 32], (1, 3), &ca);
         assert_eq!(freshness.handle_proof(&ca.public_key(), &recorded), Err(FreshnessError::Nonce));
         freshness.handle_proof(&ca.public_key(), &proof(nonce, (1, 3), &ca)).expect("genuine");
         assert!(freshness.is_newest((1, 3), HOUR) && freshness.is_newest((2, 1), HOUR));
         assert!(!freshness.is_newest((1, 2), HOUR), "it lists a removed master");
         assert_eq!(freshness.question(true, HOUR * 2, || [7; 32]), None);
-        assert_eq!(freshness.question(false, HOUR * 8, || [7; 32]), Some([7; 32]), "a fresh one, in good time");
+        assert_eq!(
+            freshness.question(false, HOUR * 8, || [7; 32]),
+            Some([7; 32]),
+            "a fresh one, in good time"
+        );
         assert!(freshness.is_newest((1, 3), HOUR * 24) && !freshness.is_newest((1, 3), HOUR * 26));
     }
 
@@ -117,9 +157,16 @@ mod tests {
             let late = end - Duration::from_secs(1);
             assert_eq!(freshness.question(true, late, || [8; 32]), Some(nonce));
             freshness.handle_proof(&ca.public_key(), &held_back).expect("genuine");
-            assert_eq!(freshness.question(false, late, || [8; 32]), Some([8; 32]), "an old answer is renewed at once");
+            assert_eq!(
+                freshness.question(false, late, || [8; 32]),
+                Some([8; 32]),
+                "an old answer is renewed at once"
+            );
             freshness.handle_proof(&ca.public_key(), &held_back).expect("a repetition");
-            assert!(freshness.is_newest((1, 3), late) && !freshness.is_newest((1, 3), end), "{setting}");
+            assert!(
+                freshness.is_newest((1, 3), late) && !freshness.is_newest((1, 3), end),
+                "{setting}"
+            );
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Fuzz targets: arbitrary contents of a minion's data directory, and arbitrary orders of the events that it decides on.
+//! Fuzz targets: arbitrary contents of a minion's data directory, and arbitrary orders of the
+//! events that it decides on.
 
 use crate::delivery::{Delivery, Loaded, Settled, Source};
-use crate::executor::Work;
 use crate::dir::{Born, Directory, KeptMasterList, ReportedFacts};
+use crate::executor::Work;
 use crate::journal::{Health, Journal};
 use crate::ledger::{Entry, Ledger};
 use crate::mine::MineFile;
@@ -47,13 +48,22 @@ fn fuzz_journal() {
     saltern_wire::fuzz!("journal", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         disk.replace(path, bytes).expect("written");
-        let (mut journal, ledger, health) = Journal::open(disk.clone(), path.into()).expect("opens");
+        let (mut journal, ledger, health) =
+            Journal::open(disk.clone(), path.into()).expect("opens");
         let kept = disk.read(&path.with_extension("damaged"), 1 << 20).expect("read");
-        assert_eq!(kept.is_some(), health == Health::Damaged, "damaged bytes are kept, others are not");
+        assert_eq!(
+            kept.is_some(),
+            health == Health::Damaged,
+            "damaged bytes are kept, others are not"
+        );
         assert!(health != Health::Damaged || ledger.is_lost(), "what is lost is said");
         journal.rewrite(&ledger).expect("written");
         let (_, again, health_again) = Journal::open(disk, path.into()).expect("opens");
-        assert_eq!((again, health_again), (ledger, Health::Whole), "what was read is written and read again");
+        assert_eq!(
+            (again, health_again),
+            (ledger, Health::Whole),
+            "what was read is written and read again"
+        );
         health == Health::Whole
     });
 }
@@ -64,7 +74,11 @@ fn fuzz_outbox_file() {
     for (name, outcome) in [("interrupted", interrupted("cmd.run")), ("finished", finished())] {
         let disk = MemoryDisk::default();
         outbox::write(&disk, Path::new("/outbox"), jid(1), &outcome).expect("written");
-        saltern_wire::keep!("outbox_file", name, disk.read(&path, 1 << 20).expect("read").expect("there"));
+        saltern_wire::keep!(
+            "outbox_file",
+            name,
+            disk.read(&path, 1 << 20).expect("read").expect("there")
+        );
     }
     saltern_wire::fuzz!("outbox_file", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
@@ -109,10 +123,17 @@ fn fuzz_dir_files() {
         revisions: None,
         host: None,
     };
-    let master_list = KeptMasterList { ca: testing::ca().public_key(), master_list: testing::master_list(3, 1, &[1, 2]) };
+    let master_list = KeptMasterList {
+        ca: testing::ca().public_key(),
+        master_list: testing::master_list(3, 1, &[1, 2]),
+    };
     saltern_wire::keep!("dir_files", "born", encode(&Born { incarnation: 7 }));
     saltern_wire::keep!("dir_files", "facts", encode(&ReportedFacts::default()));
-    saltern_wire::keep!("dir_files", "mine", encode(&MineFile { reserved: 9, names: ["a".into()].into() }));
+    saltern_wire::keep!(
+        "dir_files",
+        "mine",
+        encode(&MineFile { reserved: 9, names: ["a".into()].into() })
+    );
     saltern_wire::keep!("dir_files", "started", encode(&work));
     saltern_wire::keep!("dir_files", "directory", encode(&master_list));
     saltern_wire::fuzz!("dir_files", |bytes: &[u8]| {
@@ -144,7 +165,8 @@ fn fuzz_dir_files() {
 /// How many jobs a script knows.
 const JOBS: usize = 6;
 
-/// One minion's decisions, its journal as it would be after a crash, and how often each job started.
+/// One minion's decisions, its journal as it would be after a crash, and how often each job
+/// started.
 struct Scene {
     rules: Rules,
     delivery: Delivery,
@@ -154,7 +176,8 @@ struct Scene {
     outcomes: [u32; JOBS],
 }
 
-/// Every offer that a script may make, signed once: jobs by two masters, forged, of an old generation, for others, and pure.
+/// Every offer that a script may make, signed once: jobs by two masters, forged, of an old
+/// generation, for others, and pure.
 struct Offers(Vec<(usize, Offer)>);
 
 impl Offers {
@@ -185,15 +208,22 @@ impl Scene {
         let rules = testing::rules(Ledger::default());
         let disk = Vec::new();
         let delivery = Delivery::default();
-        Self { rules, delivery, disk, running: [false; JOBS], starts: [0; JOBS], outcomes: [0; JOBS] }
+        Self {
+            rules,
+            delivery,
+            disk,
+            running: [false; JOBS],
+            starts: [0; JOBS],
+            outcomes: [0; JOBS],
+        }
     }
 
     fn number(jid: JobId) -> Option<usize> {
         (0..JOBS).find(|number| self::jid(*number as u64) == jid)
     }
 
-    /// Carries out what was decided, as the agent does. `writable`: whether the journal takes it; `kept`: whether the bytes
-    /// of a write that failed are there after a crash all the same.
+    /// Carries out what was decided, as the agent does. `writable`: whether the journal takes it;
+    /// `kept`: whether the bytes of a write that failed are there after a crash all the same.
     fn perform(&mut self, actions: Vec<Action>, writable: bool, kept: bool) {
         for action in actions {
             match action {
@@ -210,13 +240,15 @@ impl Scene {
                     return self.perform(answers, false, false);
                 }
                 Action::Start(job) => {
-                    let number = Self::number(job.jid).expect("only genuine jobs for this minion start");
+                    let number =
+                        Self::number(job.jid).expect("only genuine jobs for this minion start");
                     self.starts[number] += 1;
                     self.running[number] = true;
                 }
                 Action::Answer(jid, outcome) => {
                     assert_eq!(outcome.kind, OutcomeKind::Refused);
-                    let parts = saltern_wire::job::ReturnPart::split(jid, &outcome).expect("it is small");
+                    let parts =
+                        saltern_wire::job::ReturnPart::split(jid, &outcome).expect("it is small");
                     self.delivery.add(jid, Source::Memory(Arc::new(parts)));
                 }
                 Action::RunPure(job) => self.rules.handle_pure_done(job.jid),
@@ -292,7 +324,8 @@ impl Scene {
             9 => {
                 let masters: &[u64] = if which.is_multiple_of(2) { &[1, 2] } else { &[2] };
                 let signed = testing::master_list(3, u64::from(which), masters);
-                let taken = self.rules.trust.handle_master_list(testing::ca().public_key(), &signed);
+                let taken =
+                    self.rules.trust.handle_master_list(testing::ca().public_key(), &signed);
                 taken.expect("it is signed by the pinned CA");
             }
             10 => self.rules.handle_ordinal((!which.is_multiple_of(4)).then_some(testing::ORDINAL)),
@@ -317,8 +350,14 @@ fn fuzz_agent_rules() {
         for step in bytes.chunks_exact(2).take(24) {
             scene.step(&offers, step[0], step[1]);
         }
-        assert!(scene.starts.iter().all(|starts| *starts <= 1), "started more than once: {:?}", scene.starts);
-        assert!(scene.outcomes.iter().zip(scene.starts).all(|(outcomes, starts)| *outcomes <= starts));
+        assert!(
+            scene.starts.iter().all(|starts| *starts <= 1),
+            "started more than once: {:?}",
+            scene.starts
+        );
+        assert!(
+            scene.outcomes.iter().zip(scene.starts).all(|(outcomes, starts)| *outcomes <= starts)
+        );
         scene.starts.contains(&1)
     });
 }

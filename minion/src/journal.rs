@@ -4,14 +4,16 @@
 //!   record = magic "SJ" · length u32 · first 8 bytes of BLAKE3(body) · body          appended, then fdatasync
 //! ```
 //!
-//! **Invariants.** [`Journal::append`] returns after the bytes are on disk; a job starts only after that. A record that
-//! was torn by a crash at the end of the file was never reported as written, and is cut off. Damage anywhere else means
-//! that jids may be missing: every record that can still be read is kept, [`Entry::Lost`] is written beside them, the damaged
-//! bytes are kept as `journal.damaged` for people, and [`Health::Damaged`] tells the agent to take a new incarnation and to
-//! refuse whatever was opened before. An end that no torn write leaves, such as a whole record with a wrong checksum, is
-//! damage too.
+//! **Invariants.** [`Journal::append`] returns after the bytes are on disk; a job starts only after
+//! that. A record that was torn by a crash at the end of the file was never reported as written,
+//! and is cut off. Damage anywhere else means that jids may be missing: every record that can still
+//! be read is kept, [`Entry::Lost`] is written beside them, the damaged bytes are kept as
+//! `journal.damaged` for people, and [`Health::Damaged`] tells the agent to take a new incarnation
+//! and to refuse whatever was opened before. An end that no torn write leaves, such as a whole
+//! record with a wrong checksum, is damage too.
 //!
-//! After a failed write the file's contents are unknown: the whole file is written anew before anything else is.
+//! After a failed write the file's contents are unknown: the whole file is written anew before
+//! anything else is.
 
 use crate::ledger::{Entry, Ledger};
 use saltern_wire::cast;
@@ -22,13 +24,15 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Largest journal that is read, in bytes: several times [`crate::ledger::JOBS_MAX`] records of ordinary size.
+/// Largest journal that is read, in bytes: several times [`crate::ledger::JOBS_MAX`] records of
+/// ordinary size.
 const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Largest record, in bytes. A function's name and a reason fit many times.
 const RECORD_BYTES_MAX: usize = 64 * 1024;
 
-/// The file is written anew when it has more than twice the records that it needs, and more than this.
+/// The file is written anew when it has more than twice the records that it needs, and more than
+/// this.
 const RECORDS_BEFORE_COMPACTION: usize = 1_000;
 
 const MAGIC: [u8; 2] = *b"SJ";
@@ -75,7 +79,10 @@ pub struct Journal {
 
 impl Journal {
     /// Reads the journal, and writes it anew without what was torn or damaged.
-    pub fn open(disk: Arc<dyn Disk>, path: PathBuf) -> Result<(Self, Ledger, Health), JournalError> {
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        path: PathBuf,
+    ) -> Result<(Self, Ledger, Health), JournalError> {
         let failed = |source| JournalError { path: path.clone(), source };
         let mut ledger = Ledger::default();
         let (health, records) = match disk.read(&path, FILE_BYTES_MAX).map_err(failed)? {
@@ -120,10 +127,13 @@ impl Journal {
         let mut bytes = Vec::new();
         entries.iter().for_each(|entry| put(&mut bytes, entry));
         self.suspect = true;
-        self.disk.append(&self.path, &bytes).map_err(|source| JournalError { path: self.path.clone(), source })?;
+        self.disk
+            .append(&self.path, &bytes)
+            .map_err(|source| JournalError { path: self.path.clone(), source })?;
         self.suspect = false;
         self.records += entries.len();
-        // Both the long file and the short one hold the entries now. Want of room for the short one must not stop the job that makes room.
+        // Both the long file and the short one hold the entries now. Want of room for the short one
+        // must not stop the job that makes room.
         if self.is_long(ledger)
             && let Err(error) = self.rewrite(ledger)
         {
@@ -139,7 +149,9 @@ impl Journal {
         let mut bytes = Vec::new();
         entries.iter().for_each(|entry| put(&mut bytes, entry));
         self.suspect = true;
-        self.disk.replace(&self.path, &bytes).map_err(|source| JournalError { path: self.path.clone(), source })?;
+        self.disk
+            .replace(&self.path, &bytes)
+            .map_err(|source| JournalError { path: self.path.clone(), source })?;
         self.suspect = false;
         self.records = entries.len();
         Ok(())
@@ -190,8 +202,9 @@ fn scan(bytes: &[u8]) -> Scan {
     read
 }
 
-/// Whether an append that a crash stopped leaves these bytes behind the last good record: none, the beginning of one record,
-/// or room that was allotted and never filled. Anything else was written and acknowledged, and rotted.
+/// Whether an append that a crash stopped leaves these bytes behind the last good record: none, the
+/// beginning of one record, or room that was allotted and never filled. Anything else was written
+/// and acknowledged, and rotted.
 fn is_torn(end: &[u8]) -> bool {
     if end.iter().all(|byte| *byte == 0) {
         return true;
@@ -285,7 +298,11 @@ mod tests {
         let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
         assert_eq!((ledger.len(), health), (4, Health::Damaged));
         let (_, ledger, health) = Journal::open(disk, "/j".into()).expect("opens");
-        assert_eq!((health, ledger.is_lost()), (Health::Whole, true), "mended, and the loss is not forgotten");
+        assert_eq!(
+            (health, ledger.is_lost()),
+            (Health::Whole, true),
+            "mended, and the loss is not forgotten"
+        );
     }
 
     #[test]
@@ -298,8 +315,17 @@ mod tests {
             bent[bit / 8] ^= 1 << (bit % 8);
             disk.replace(Path::new("/j"), &bent).expect("written");
             let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
-            assert_eq!((health, ledger.is_lost()), (Health::Damaged, true), "bit {bit} of {}", bytes.len() * 8);
-            assert_eq!(disk.read(Path::new("/j.damaged"), 1 << 20).expect("read"), Some(bent), "bit {bit}");
+            assert_eq!(
+                (health, ledger.is_lost()),
+                (Health::Damaged, true),
+                "bit {bit} of {}",
+                bytes.len() * 8
+            );
+            assert_eq!(
+                disk.read(Path::new("/j.damaged"), 1 << 20).expect("read"),
+                Some(bent),
+                "bit {bit}"
+            );
         }
     }
 

@@ -1,20 +1,22 @@
 //! What a minion knows about the jobs it took: the journal's contents, without its file.
 //!
-//! **Invariants.** A jid that was taken is in [`Ledger::jobs`] until the truth's time says that no master can offer it any
-//! more; from then on [`Ledger::floor`] refuses it. So `known or below the floor` is the whole question of "may this
-//! start?", and no order of offers, restarts and compactions starts a job twice.
+//! **Invariants.** A jid that was taken is in [`Ledger::jobs`] until the truth's time says that no
+//! master can offer it any more; from then on [`Ledger::floor`] refuses it. So
+//! `known or below the floor` is the whole question of "may this start?", and no order of offers,
+//! restarts and compactions starts a job twice.
 
 use saltern_wire::{JobId, LogicalTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long after its expiry a jid is remembered, in the truth's time: a master cut off from the others goes on
-/// offering what it knows for `auth_max_stale` (24 h), and its idea of the time may lag by as much.
+/// How long after its expiry a jid is remembered, in the truth's time: a master cut off from the
+/// others goes on offering what it knows for `auth_max_stale` (24 h), and its idea of the time may
+/// lag by as much.
 pub const REMEMBER_AFTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
-/// Most jids remembered: about 10 MiB of memory. Beyond it the ones that expire first are forgotten and the floor rises
-/// over them, so that they are refused rather than run again.
+/// Most jids remembered: about 10 MiB of memory. Beyond it the ones that expire first are forgotten
+/// and the floor rises over them, so that they are refused rather than run again.
 pub const JOBS_MAX: usize = 100_000;
 
 /// One line of the journal.
@@ -31,7 +33,8 @@ pub enum Entry {
         /// What it runs, for people.
         function: String,
     },
-    /// The minion claims a slot for this batched job. The job does not start before a [`Entry::Confirmed`].
+    /// The minion claims a slot for this batched job. The job does not start before a
+    /// [`Entry::Confirmed`].
     Claimed {
         /// Which job.
         jid: JobId,
@@ -61,10 +64,11 @@ pub enum Entry {
         /// Which job.
         jid: JobId,
     },
-    /// Records are missing: nothing may start before a later `Floor` says from when on the journal is whole again.
+    /// Records are missing: nothing may start before a later `Floor` says from when on the journal
+    /// is whole again.
     Lost,
-    /// Jobs that expire at or before `expires`, or were opened at or before `opened`, and are not in the journal are
-    /// too old to know whether they ran.
+    /// Jobs that expire at or before `expires`, or were opened at or before `opened`, and are not
+    /// in the journal are too old to know whether they ran.
     Floor {
         /// Refuses what expires no later.
         expires: LogicalTime,
@@ -118,7 +122,8 @@ impl Known {
         }
     }
 
-    /// Returns whether the masters may still wait for this minion, so that the job must not be forgotten.
+    /// Returns whether the masters may still wait for this minion, so that the job must not be
+    /// forgotten.
     pub fn is_open(&self) -> bool {
         matches!(self, Self::Accepted { .. } | Self::Claimed { .. })
     }
@@ -126,7 +131,11 @@ impl Known {
     /// Turns a claimed job into one that may have started.
     fn confirm(&mut self) {
         if let Self::Claimed { opened, expires, function } = self {
-            *self = Self::Accepted { opened: *opened, expires: *expires, function: std::mem::take(function) };
+            *self = Self::Accepted {
+                opened: *opened,
+                expires: *expires,
+                function: std::mem::take(function),
+            };
         }
     }
 }
@@ -170,7 +179,8 @@ impl Ledger {
             }
             Entry::Lost => {
                 self.lost = true;
-                // A confirmation may be among the missing records, so any claimed job may have started.
+                // A confirmation may be among the missing records, so any claimed job may have
+                // started.
                 self.jobs.values_mut().for_each(Known::confirm);
             }
         }
@@ -196,7 +206,8 @@ impl Ledger {
         self.jobs.remove(&jid);
     }
 
-    /// Takes back an [`Entry::Confirmed`] that did not reach the disk, so that the job is only claimed again.
+    /// Takes back an [`Entry::Confirmed`] that did not reach the disk, so that the job is only
+    /// claimed again.
     pub fn retract_confirmation(&mut self, jid: JobId) {
         if let Some(Known::Accepted { opened, expires, function }) = self.jobs.get(&jid).cloned() {
             self.jobs.insert(jid, Known::Claimed { opened, expires, function });
@@ -205,7 +216,10 @@ impl Ledger {
 
     /// Returns the batched jobs whose slots are not confirmed yet, oldest first.
     pub fn claimed_jobs(&self) -> impl Iterator<Item = JobId> {
-        self.jobs.iter().filter(|(_, known)| matches!(known, Known::Claimed { .. })).map(|(jid, _)| *jid)
+        self.jobs
+            .iter()
+            .filter(|(_, known)| matches!(known, Known::Claimed { .. }))
+            .map(|(jid, _)| *jid)
     }
 
     /// Jobs that were taken and are not settled, oldest first, with when the cluster took them.
@@ -226,8 +240,9 @@ impl Ledger {
         self.jobs.is_empty()
     }
 
-    /// Forgets settled and refused jobs that no master can offer any more at the truth's `time`, and the ones that expire
-    /// first beyond [`JOBS_MAX`]; raises the floor over them. How many went.
+    /// Forgets settled and refused jobs that no master can offer any more at the truth's `time`,
+    /// and the ones that expire first beyond [`JOBS_MAX`]; raises the floor over them. How many
+    /// went.
     pub fn forget(&mut self, time: LogicalTime) -> usize {
         let before = self.jobs.len();
         let mut floor = self.floor_expires;
@@ -247,7 +262,9 @@ impl Ledger {
                 .collect();
             closed.sort();
             // A tenth more than necessary, so that this does not happen with every job.
-            for (expires, jid) in closed.into_iter().take(self.jobs.len() - JOBS_MAX + JOBS_MAX / 10) {
+            for (expires, jid) in
+                closed.into_iter().take(self.jobs.len() - JOBS_MAX + JOBS_MAX / 10)
+            {
                 floor = floor.max(expires);
                 self.jobs.remove(&jid);
             }
@@ -258,7 +275,8 @@ impl Ledger {
 
     /// The shortest journal with these contents.
     pub fn entries(&self) -> Vec<Entry> {
-        let mut entries = vec![Entry::Floor { expires: self.floor_expires, opened: self.floor_opened }];
+        let mut entries =
+            vec![Entry::Floor { expires: self.floor_expires, opened: self.floor_opened }];
         if self.lost {
             entries.push(Entry::Lost);
         }
@@ -271,7 +289,9 @@ impl Ledger {
                 Known::Claimed { opened, expires, function } => {
                     entries.push(Entry::Claimed { jid, opened, expires, function });
                 }
-                Known::Refused { expires, reason } => entries.push(Entry::Refused { jid, expires, reason }),
+                Known::Refused { expires, reason } => {
+                    entries.push(Entry::Refused { jid, expires, reason })
+                }
                 Known::Settled { expires } => {
                     let opened = LogicalTime::ZERO;
                     let function = String::new();
@@ -325,7 +345,11 @@ mod tests {
         ledger.apply(&accepted(1));
         ledger.apply(&accepted(2));
         ledger.apply(&Entry::Settled { jid: JobId::mint(at(2), 1) });
-        ledger.apply(&Entry::Refused { jid: JobId::mint(at(3), 1), expires: at(4), reason: "full".into() });
+        ledger.apply(&Entry::Refused {
+            jid: JobId::mint(at(3), 1),
+            expires: at(4),
+            reason: "full".into(),
+        });
         let mut again = Ledger::default();
         ledger.entries().iter().for_each(|entry| again.apply(entry));
         assert_eq!(again, ledger);

@@ -1,4 +1,5 @@
-//! The minion: attaches to any master of a cluster, runs jobs at most once, and delivers their outcomes.
+//! The minion: attaches to any master of a cluster, runs jobs at most once, and delivers their
+//! outcomes.
 //!
 //! ```text
 //!   main · cli · config          what an operator types and writes
@@ -13,11 +14,12 @@
 //!     saltern_states             runs of states, and how they reach the masters
 //! ```
 //!
-//! **Invariants.** A job starts at most once in the life of a data directory. An outcome leaves the disk only after the truth
-//! has it. Only masters of the newest verified master list are obeyed. The end of the agent is not the end of its jobs.
+//! **Invariants.** A job starts at most once in the life of a data directory. An outcome leaves the
+//! disk only after the truth has it. Only masters of the newest verified master list are obeyed.
+//! The end of the agent is not the end of its jobs.
 //!
-//! **It refuses** Raft and RocksDB, trust on first use, and to guess: a job lost in a crash is reported as interrupted, and what
-//! exceeds a limit is refused with the reason.
+//! **It refuses** Raft and RocksDB, trust on first use, and to guess: a job lost in a crash is
+//! reported as interrupted, and what exceeds a limit is refused with the reason.
 
 pub mod agent;
 pub mod attach;

@@ -1,8 +1,10 @@
-//! What a minion publishes of itself: its grains, and its mine values with their stamps. Pure, but for the counter's file.
+//! What a minion publishes of itself: its grains, and its mine values with their stamps. Pure, but
+//! for the counter's file.
 //!
-//! **Invariants.** A stamp is never given twice and never goes back: counters are reserved on disk in blocks before they
-//! are used, so a crash skips numbers and repeats none. A newer report of a function takes the place of an older one that
-//! is still waiting. A caller is answered when a report at least as new as its own is committed.
+//! **Invariants.** A stamp is never given twice and never goes back: counters are reserved on disk
+//! in blocks before they are used, so a crash skips numbers and repeats none. A newer report of a
+//! function takes the place of an older one that is still waiting. A caller is answered when a
+//! report at least as new as its own is committed.
 
 use crate::dir::{Directory, DirectoryError};
 use saltern_wire::codec::Encoded;
@@ -100,7 +102,8 @@ impl MineValues {
         })
     }
 
-    /// Gives the next value the stamp `counter`. Only for who breaks the invariant above on purpose: it may go back.
+    /// Gives the next value the stamp `counter`. Only for who breaks the invariant above on
+    /// purpose: it may go back.
     pub(crate) fn count_from(&mut self, counter: u64) {
         self.next = counter;
     }
@@ -133,7 +136,10 @@ impl MineValues {
     }
 
     /// Puts the values in line with new stamps.
-    fn take(&mut self, values: Vec<(String, Option<Value>)>) -> Result<BTreeMap<String, MineStamp>, MineError> {
+    fn take(
+        &mut self,
+        values: Vec<(String, Option<Value>)>,
+    ) -> Result<BTreeMap<String, MineStamp>, MineError> {
         for (function, value) in &values {
             let len = value.as_ref().map_or(0, |value| value.to_string().len());
             if len > MINE_VALUE_BYTES_MAX {
@@ -176,8 +182,11 @@ impl MineValues {
     pub fn next_call(&mut self) -> Option<Vec<MineReport>> {
         let mut reports = Vec::new();
         let mut bytes = 0;
-        for (function, pending) in self.pending.iter_mut().filter(|(_, pending)| !pending.in_flight) {
-            bytes += function.len() + pending.value.as_ref().map_or(0, |value| value.to_string().len()) + 64;
+        for (function, pending) in self.pending.iter_mut().filter(|(_, pending)| !pending.in_flight)
+        {
+            bytes += function.len()
+                + pending.value.as_ref().map_or(0, |value| value.to_string().len())
+                + 64;
             if !reports.is_empty() && bytes > CALL_BYTES_MAX {
                 break;
             }
@@ -193,7 +202,11 @@ impl MineValues {
     pub fn handle_done(&mut self, stamps: &[(String, MineStamp)]) {
         let mut file = self.file.clone();
         for (function, stamp) in stamps {
-            let Some(pending) = self.pending.get(function).filter(|pending| pending.stamp == *stamp) else { continue };
+            let Some(pending) =
+                self.pending.get(function).filter(|pending| pending.stamp == *stamp)
+            else {
+                continue;
+            };
             match &pending.value {
                 Some(value) => drop(self.committed.insert(function.clone(), digest(value))),
                 None => {
@@ -207,7 +220,9 @@ impl MineValues {
             tracing::warn!(%error, "the names of deleted mine values are kept for now");
         }
         for (wanted, _) in &mut self.waiters {
-            wanted.retain(|function, stamp| !stamps.iter().any(|(done, at)| done == function && at >= stamp));
+            wanted.retain(|function, stamp| {
+                !stamps.iter().any(|(done, at)| done == function && at >= stamp)
+            });
         }
         self.answer();
     }
@@ -215,13 +230,16 @@ impl MineValues {
     /// The call with these reports failed for now: they wait again.
     pub fn handle_failed(&mut self, stamps: &[(String, MineStamp)]) {
         for (function, stamp) in stamps {
-            if let Some(pending) = self.pending.get_mut(function).filter(|pending| pending.stamp == *stamp) {
+            if let Some(pending) =
+                self.pending.get_mut(function).filter(|pending| pending.stamp == *stamp)
+            {
                 pending.in_flight = false;
             }
         }
     }
 
-    /// The call with these reports was refused for good: they are dropped, and who waits for them is told.
+    /// The call with these reports was refused for good: they are dropped, and who waits for them
+    /// is told.
     pub fn handle_invalid(&mut self, stamps: &[(String, MineStamp)], reason: &str) {
         for (function, stamp) in stamps {
             if self.pending.get(function).is_some_and(|pending| pending.stamp == *stamp) {

@@ -4,9 +4,10 @@
 //!   outbox/JID = BLAKE3(body) 32 bytes · body: the encoded outcome           temporary name, fsync, rename, fsync directory
 //! ```
 //!
-//! **Invariants.** A file is written once, by the process that ran the job (the supervisor or the agent), and removed only
-//! after the truth has it and the journal says so. A full outbox refuses new jobs; it never drops an outcome. What the
-//! masters refuse for good, or what the disk has damaged, is renamed aside for people, never deleted.
+//! **Invariants.** A file is written once, by the process that ran the job (the supervisor or the
+//! agent), and removed only after the truth has it and the journal says so. A full outbox refuses
+//! new jobs; it never drops an outcome. What the masters refuse for good, or what the disk has
+//! damaged, is renamed aside for people, never deleted.
 
 use saltern_wire::codec::{decode, encode};
 use saltern_wire::io::Disk;
@@ -33,9 +34,14 @@ pub struct OutboxError {
     pub source: std::io::Error,
 }
 
-/// Writes the outcome of `jid` into the outbox directory and returns when it is on disk. An outcome that is larger than any
-/// return may be is replaced by a failure that says so.
-pub fn write(disk: &dyn Disk, dir: &Path, jid: JobId, outcome: &Outcome) -> Result<(), OutboxError> {
+/// Writes the outcome of `jid` into the outbox directory and returns when it is on disk. An outcome
+/// that is larger than any return may be is replaced by a failure that says so.
+pub fn write(
+    disk: &dyn Disk,
+    dir: &Path,
+    jid: JobId,
+    outcome: &Outcome,
+) -> Result<(), OutboxError> {
     let mut body = encode(outcome);
     if body.len() > RETURN_BYTES_MAX {
         body = encode(&oversized(outcome, body.len()));
@@ -56,11 +62,17 @@ pub fn write(disk: &dyn Disk, dir: &Path, jid: JobId, outcome: &Outcome) -> Resu
 /// What is returned instead of a return that is too large.
 fn oversized(outcome: &Outcome, len: usize) -> Outcome {
     let text = format!(
-        "the function ended with retcode {} and returned {len} bytes; a return may have {RETURN_BYTES_MAX}. \
+        "the function ended with retcode {} and returned {len} bytes; \
+         a return may have {RETURN_BYTES_MAX}. \
          Write large results to a file and return its name.",
         outcome.retcode
     );
-    Outcome { success: false, retcode: outcome.retcode.max(1), value: Value::String(text), ..outcome.clone() }
+    Outcome {
+        success: false,
+        retcode: outcome.retcode.max(1),
+        value: Value::String(text),
+        ..outcome.clone()
+    }
 }
 
 /// The outcomes that wait.
@@ -83,13 +95,15 @@ impl Outbox {
         Ok(outbox)
     }
 
-    /// Looks whether there is an outcome of `jid`; the one who ran the job wrote it, not this object.
+    /// Looks whether there is an outcome of `jid`; the one who ran the job wrote it, not this
+    /// object.
     pub fn notice(&mut self, jid: JobId) -> Result<bool, OutboxError> {
         if self.files.contains_key(&jid) {
             return Ok(true);
         }
         let path = self.dir.join(jid.to_string());
-        let read = self.disk.read(&path, FILE_BYTES_MAX).map_err(|source| OutboxError { path, source })?;
+        let read =
+            self.disk.read(&path, FILE_BYTES_MAX).map_err(|source| OutboxError { path, source })?;
         let Some(bytes) = read else { return Ok(false) };
         self.files.insert(jid, bytes.len() as u64);
         self.bytes += bytes.len() as u64;
@@ -102,13 +116,15 @@ impl Outbox {
         self.notice(jid).map(drop)
     }
 
-    /// Whether the first part of the outcome of `jid` has at most `room` bytes, as far as its file's length tells.
+    /// Whether the first part of the outcome of `jid` has at most `room` bytes, as far as its
+    /// file's length tells.
     pub fn fits(&self, jid: JobId, room: usize) -> bool {
         let body = self.files.get(&jid).map_or(0, |len| len.saturating_sub(DIGEST_BYTES));
         body.min(RETURN_PART_BYTES_MAX as u64) <= room as u64
     }
 
-    /// The outcome of `jid`, cut into parts. A damaged file is set aside and an outcome that says so is put in its place.
+    /// The outcome of `jid`, cut into parts. A damaged file is set aside and an outcome that says
+    /// so is put in its place.
     pub fn load(&mut self, jid: JobId) -> Result<Vec<ReturnPart>, OutboxError> {
         let path = self.dir.join(jid.to_string());
         let failed = |source| OutboxError { path: path.clone(), source };
@@ -122,7 +138,9 @@ impl Outbox {
             kind: OutcomeKind::Interrupted,
             success: false,
             retcode: 1,
-            value: Value::String("the job ended, but its result on the minion's disk is damaged".into()),
+            value: Value::String(
+                "the job ended, but its result on the minion's disk is damaged".into(),
+            ),
             duration_ms: 0,
         };
         self.put(jid, &outcome)?;
@@ -143,7 +161,9 @@ impl Outbox {
         let aside = self.dir.join(format!("{jid}.aside"));
         let read = self.disk.read(&path, FILE_BYTES_MAX);
         if let Some(bytes) = read.map_err(|source| OutboxError { path: path.clone(), source })? {
-            self.disk.replace(&aside, &bytes).map_err(|source| OutboxError { path: aside, source })?;
+            self.disk
+                .replace(&aside, &bytes)
+                .map_err(|source| OutboxError { path: aside, source })?;
         }
         self.remove(jid)
     }
@@ -215,7 +235,10 @@ mod tests {
         outbox.remove(jid(1)).expect("removed");
         assert!(outbox.bytes() < bytes && outbox.bytes() > 0);
         let again = Outbox::open(disk, dir.into()).expect("opens");
-        assert_eq!((again.jobs().collect::<Vec<_>>(), again.bytes()), (vec![jid(2)], outbox.bytes()));
+        assert_eq!(
+            (again.jobs().collect::<Vec<_>>(), again.bytes()),
+            (vec![jid(2)], outbox.bytes())
+        );
     }
 
     #[test]
@@ -240,6 +263,10 @@ mod tests {
         outbox.put(jid(1), &outcome(&"x".repeat(RETURN_BYTES_MAX))).expect("written");
         let outcome = value_of(&outbox.load(jid(1)).expect("read"));
         assert!(!outcome.success);
-        assert!(outcome.value.as_str().is_some_and(|text| text.contains("16777")), "{}", outcome.value);
+        assert!(
+            outcome.value.as_str().is_some_and(|text| text.contains("16777")),
+            "{}",
+            outcome.value
+        );
     }
 }

@@ -1,10 +1,12 @@
-//! What this minion refused, and why: counted by reason, told in its log at a bounded rate, shown by `status.refusals`.
+//! What this minion refused, and why: counted by reason, told in its log at a bounded rate, shown
+//! by `status.refusals`.
 //!
-//! **Invariants.** Every refusal is counted; of each reason at most one line a [`QUIET`] goes to the log, and the next one
-//! says how many were left out. A stranger who sends a million forged jobs writes six lines a minute. Time comes in.
+//! **Invariants.** Every refusal is counted; of each reason at most one line a [`QUIET`] goes to
+//! the log, and the next one says how many were left out. A stranger who sends a million forged
+//! jobs writes six lines a minute. Time comes in.
 
 use crate::rules::Ignored;
-use crate::trust::{MasterListError, JobRefusal};
+use crate::trust::{JobRefusal, MasterListError};
 use saltern_pubsub::subscriber::RefusedFrames;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +28,8 @@ struct Row {
 }
 
 impl Refusals {
-    /// Counts one of `reason`. If it may be told now: how many of it were left out since the last time.
+    /// Counts one of `reason`. If it may be told now: how many of it were left out since the last
+    /// time.
     pub fn count(&mut self, reason: &'static str, now: Duration) -> Option<u64> {
         let row = self.rows.entry(reason).or_default();
         row.count += 1;
@@ -49,7 +52,8 @@ impl Refusals {
     }
 }
 
-/// The reason under which an ignored job is counted; none for one that is ignored in the ordinary course of things.
+/// The reason under which an ignored job is counted; none for one that is ignored in the ordinary
+/// course of things.
 pub fn reason_of_job(ignored: &Ignored) -> Option<&'static str> {
     match ignored {
         Ignored::Refused(refusal) => Some(match refusal {
@@ -78,7 +82,8 @@ pub fn reason_of_master_list(error: &MasterListError) -> &'static str {
     }
 }
 
-/// Frames of the fan-out that were refused: those of ended subscriptions, and of the one that stands.
+/// Frames of the fan-out that were refused: those of ended subscriptions, and of the one that
+/// stands.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Frames {
     ended: RefusedFrames,
@@ -129,7 +134,14 @@ mod tests {
             told.extend(refusals.count("job_signature", Duration::from_millis(millis)));
         }
         assert_eq!(told, [0, 9_999, 9_999], "three lines, which say what they stand for");
-        assert_eq!(refusals.count("job_malformed", Duration::from_secs(25)), Some(0), "each reason for itself");
-        assert_eq!(refusals.counts().collect::<Vec<_>>(), [("job_malformed", 1), ("job_signature", 25_000)]);
+        assert_eq!(
+            refusals.count("job_malformed", Duration::from_secs(25)),
+            Some(0),
+            "each reason for itself"
+        );
+        assert_eq!(
+            refusals.counts().collect::<Vec<_>>(),
+            [("job_malformed", 1), ("job_signature", 25_000)]
+        );
     }
 }

@@ -1,10 +1,12 @@
-//! Disk space that a minion reserves, so that on a full disk a cleanup job can still start and report its outcome.
+//! Disk space that a minion reserves, so that on a full disk a cleanup job can still start and
+//! report its outcome.
 //!
-//! The reserve is a directory of small files. A write that fails for want of blocks, inodes or quota removes one of them and tries again;
-//! the agent puts them back when it can.
+//! The reserve is a directory of small files. A write that fails for want of blocks, inodes or
+//! quota removes one of them and tries again; the agent puts them back when it can.
 //!
-//! **It refuses** to spend itself on a large result, which waits in its supervisor until there is room. It cannot help on a read-only
-//! disk: there the minion refuses jobs that change something, because without a journal it could start them twice.
+//! **It refuses** to spend itself on a large result, which waits in its supervisor until there is
+//! room. It cannot help on a read-only disk: there the minion refuses jobs that change something,
+//! because without a journal it could start them twice.
 
 use crate::dir::Directory;
 use rustix::fs::{Access, access, statvfs};
@@ -13,7 +15,8 @@ use saltern_wire::io::Disk;
 use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
-/// Files of the reserve. A job needs three inodes until its result is committed, and gives them back then.
+/// Files of the reserve. A job needs three inodes until its result is committed, and gives them
+/// back then.
 const FILES: usize = 32;
 
 /// Bytes of each; together 1 MiB.
@@ -60,16 +63,21 @@ impl Reserve {
         }
     }
 
-    /// Makes anew what has vanished from `dir` or was spent of the reserve, and says what is wrong. Writes nothing on a sound disk.
+    /// Makes anew what has vanished from `dir` or was spent of the reserve, and says what is wrong.
+    /// Writes nothing on a sound disk.
     pub fn repair(&self, dir: &Directory) -> Option<Trouble> {
         let error = self.refill(dir).err()?;
-        let refuses_jobs = !is_full(&error) || self.files().filter(|file| file.exists()).count() < FILES_PER_JOB;
+        let refuses_jobs =
+            !is_full(&error) || self.files().filter(|file| file.exists()).count() < FILES_PER_JOB;
         let so = if refuses_jobs {
             "it refuses jobs that change something"
         } else {
             "jobs with short results run on its reserve"
         };
-        let text = format!("its data directory {} cannot be written ({error}): {so}", dir.root().display());
+        let text = format!(
+            "its data directory {} cannot be written ({error}): {so}",
+            dir.root().display()
+        );
         Some(Trouble { text, refuses_jobs })
     }
 
@@ -85,11 +93,15 @@ impl Reserve {
         for file in self.files().filter(|file| !file.exists()) {
             // Bytes that no file system can compress or share.
             let mut bytes = vec![0; FILE_BYTES];
-            blake3::Hasher::new().update(file.as_os_str().as_encoded_bytes()).finalize_xof().fill(&mut bytes);
+            blake3::Hasher::new()
+                .update(file.as_os_str().as_encoded_bytes())
+                .finalize_xof()
+                .fill(&mut bytes);
             std::fs::write(&file, bytes).inspect_err(|_| drop(std::fs::remove_file(&file)))?;
         }
         let disk = statvfs(dir.root())?;
-        let blocks = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
+        let blocks =
+            if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
         // A file system that does not count blocks or inodes says that it has none at all.
         if disk.f_files > 0 && disk.f_favail < FILES_PER_JOB as u64 {
             return Err(std::io::Error::new(ErrorKind::StorageFull, "No inodes left on device"));
@@ -114,7 +126,12 @@ impl Disk for Reserve {
         self.spend_on(bytes.len(), || SystemDisk.replace(path, bytes))
     }
 
-    fn replace_after(&self, path: &Path, bytes: &[u8], before_rename: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+    fn replace_after(
+        &self,
+        path: &Path,
+        bytes: &[u8],
+        before_rename: &mut dyn FnMut() -> Result<()>,
+    ) -> Result<()> {
         self.spend_on(bytes.len(), || SystemDisk.replace_after(path, bytes, before_rename))
     }
 
@@ -122,8 +139,12 @@ impl Disk for Reserve {
         let Ok(before) = std::fs::metadata(path) else { return SystemDisk.append(path, bytes) };
         self.spend_on(bytes.len(), || match SystemDisk.append(path, bytes) {
             Err(error) if is_full(&error) => {
-                // What fitted is cut off before the next try. If that fails, there must be no next try.
-                let cut = std::fs::File::options().write(true).open(path).and_then(|file| file.set_len(before.len()));
+                // What fitted is cut off before the next try. If that fails, there must be no next
+                // try.
+                let cut = std::fs::File::options()
+                    .write(true)
+                    .open(path)
+                    .and_then(|file| file.set_len(before.len()));
                 Err(if cut.is_ok() { error } else { std::io::Error::other(error) })
             }
             appended => appended,
@@ -160,11 +181,15 @@ mod tests {
         let reserve = Reserve::of(root.path());
         let dir = Directory::at(Arc::new(SystemDisk), root.path());
         let left = || reserve.files().filter(|file| file.exists()).count();
-        for (errno, len, spent) in
-            [(Errno::NOSPC, 1, 2), (Errno::DQUOT, 1, 2), (Errno::ROFS, 1, 0), (Errno::NOSPC, usize::MAX, 0)]
-        {
+        for (errno, len, spent) in [
+            (Errno::NOSPC, 1, 2),
+            (Errno::DQUOT, 1, 2),
+            (Errno::ROFS, 1, 0),
+            (Errno::NOSPC, usize::MAX, 0),
+        ] {
             assert_eq!((reserve.repair(&dir), left()), (None, FILES));
-            let written = reserve.spend_on(len, || if left() > FILES - 2 { Err(errno.into()) } else { Ok(()) });
+            let written = reserve
+                .spend_on(len, || if left() > FILES - 2 { Err(errno.into()) } else { Ok(()) });
             assert_eq!((written.is_ok(), FILES - left()), (spent > 0, spent), "{errno}");
         }
     }

@@ -1,20 +1,23 @@
-//! The supervisor: one process a job, which outlives the agent and writes the job's outcome into the outbox itself.
+//! The supervisor: one process a job, which outlives the agent and writes the job's outcome into
+//! the outbox itself.
 //!
 //! ```text
 //!   agent ── spawn, work on stdin ──▶ supervise: session of its own → lock jobs/JID.lock → jobs/JID.started on disk
 //!                                        → run the function → outbox/JID on disk → exit
 //! ```
 //!
-//! **Invariants.** The lock is held only by the living supervisor, whatever pids are reused. `started` is on
-//! disk before the function runs, and a supervisor that finds it there never runs the job. An agent that gets the lock writes
-//! `started` itself before it reports the job as interrupted, so that a supervisor that comes late does nothing.
+//! **Invariants.** The lock is held only by the living supervisor, whatever pids are reused.
+//! `started` is on disk before the function runs, and a supervisor that finds it there never runs
+//! the job. An agent that gets the lock writes `started` itself before it reports the job as
+//! interrupted, so that a supervisor that comes late does nothing.
 //!
-//! An unwritable disk loses no outcome. A supervisor that cannot write `started` runs nothing and says why; one that cannot write its
-//! outcome keeps it in memory and retries, until it succeeds or the data directory is gone. A killed supervisor leaves its command behind;
-//! the agent ends it (see [`crate::modules::remains`]) before it reports the job as interrupted.
+//! An unwritable disk loses no outcome. A supervisor that cannot write `started` runs nothing and
+//! says why; one that cannot write its outcome keeps it in memory and retries, until it succeeds or
+//! the data directory is gone. A killed supervisor leaves its command behind; the agent ends it
+//! (see [`crate::modules::remains`]) before it reports the job as interrupted.
 
-use crate::executor::{Executor, Work, killed};
 use crate::dir::Directory;
+use crate::executor::{Executor, Work, killed};
 use crate::modules::remains::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError};
 use crate::reserve::{Reserve, Trouble};
@@ -41,13 +44,15 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::TaskTracker;
 
-/// Largest work that a supervisor reads, in bytes: a job, its envelope, and the grains and settings of the minion.
+/// Largest work that a supervisor reads, in bytes: a job, its envelope, and the grains and settings
+/// of the minion.
 const WORK_BYTES_MAX: usize = 2 * JOB_BYTES_MAX + (4 << 20);
 
 /// First pause before an outcome that the disk refused is written again; it doubles.
 const KEEP_AGAIN_FIRST: Duration = Duration::from_millis(100);
 
-/// Longest pause between two tries: a disk that has room again is used soon, and one that never will costs nothing.
+/// Longest pause between two tries: a disk that has room again is used soon, and one that never
+/// will costs nothing.
 const KEEP_AGAIN_MAX: Duration = Duration::from_secs(5);
 
 /// Starts supervisors from this program.
@@ -58,7 +63,8 @@ pub struct Supervised {
 }
 
 impl Supervised {
-    /// Supervisors are `program supervise`. `/proc/self/exe` is this very program, even after an upgrade replaced its file.
+    /// Supervisors are `program supervise`. `/proc/self/exe` is this very program, even after an
+    /// upgrade replaced its file.
     pub fn new(program: impl Into<PathBuf>, dir: Directory) -> Self {
         Self { program: program.into(), dir, tasks: TaskTracker::new() }
     }
@@ -74,7 +80,11 @@ impl Executor for Supervised {
         grains::facts_with_tree(&self.dir)
     }
 
-    fn call(&self, context: Context, call: modules::Invocation) -> futures::future::BoxFuture<'static, Outcome> {
+    fn call(
+        &self,
+        context: Context,
+        call: modules::Invocation,
+    ) -> futures::future::BoxFuture<'static, Outcome> {
         let data_dir = self.dir.root().to_owned();
         Box::pin(async move {
             let outcome = modules::run(context, call).await;
@@ -190,8 +200,9 @@ pub enum SuperviseError {
 
 /// The supervisor process: reads its work from standard input and runs it once.
 pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), SuperviseError> {
-    // A terminal that closes, or a Ctrl-C meant for the agent, does not reach a session of our own. It fails only for a
-    // process that leads its group, which was then started by hand and keeps its terminal.
+    // A terminal that closes, or a Ctrl-C meant for the agent, does not reach a session of our own.
+    // It fails only for a process that leads its group, which was then started by hand and keeps
+    // its terminal.
     let _ = rustix::process::setsid();
     let mut work = read_work()?;
     let jid = work.jid;
@@ -205,7 +216,8 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
     if found.is_some() {
         return Err(SuperviseError::Started(jid));
     }
-    // From here on a second SIGTERM handler would be too late: a job that started has to have an outcome.
+    // From here on a second SIGTERM handler would be too late: a job that started has to have an
+    // outcome.
     let mut term = signal(SignalKind::terminate()).map_err(disk_error("SIGTERM".into()))?;
     let (grains, settings) = work.host.take().unwrap_or_default();
     work.pid = std::process::id();
@@ -223,7 +235,11 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
         output_bytes_max: cast::saturating::<usize>(work.output_bytes_max),
     };
     let masters = Arc::new(Socket::of(dir.root()));
-    let site = Site { masters: Some(masters), revisions: work.revisions.clone(), ..Site::local(dir.root().into()) };
+    let site = Site {
+        masters: Some(masters),
+        revisions: work.revisions.clone(),
+        ..Site::local(dir.root().into())
+    };
     fault_point!("job.run.before");
     let outcome = tokio::select! {
         biased;
@@ -239,11 +255,14 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
     Ok(())
 }
 
-/// Writes the outcome, retrying while the disk refuses it. Gives up only if the data directory is gone: no agent will look for it then.
+/// Writes the outcome, retrying while the disk refuses it. Gives up only if the data directory is
+/// gone: no agent will look for it then.
 async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), SuperviseError> {
     let mut pause = KEEP_AGAIN_FIRST;
     loop {
-        let Err(error) = outbox::write(dir.disk().as_ref(), &dir.outbox(), jid, outcome) else { return Ok(()) };
+        let Err(error) = outbox::write(dir.disk().as_ref(), &dir.outbox(), jid, outcome) else {
+            return Ok(());
+        };
         if !dir.root().is_dir() {
             return Err(error.into());
         }
@@ -261,7 +280,10 @@ async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), Supe
 fn read_work() -> Result<Work, SuperviseError> {
     let mut bytes = Vec::new();
     let limit = WORK_BYTES_MAX as u64 + 1;
-    io::stdin().take(limit).read_to_end(&mut bytes).map_err(|error| SuperviseError::Work(error.to_string()))?;
+    io::stdin()
+        .take(limit)
+        .read_to_end(&mut bytes)
+        .map_err(|error| SuperviseError::Work(error.to_string()))?;
     if bytes.len() > WORK_BYTES_MAX {
         return Err(SuperviseError::Work(format!("it is longer than {WORK_BYTES_MAX} bytes")));
     }

@@ -10,7 +10,7 @@ use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
 use saltern_wire::io::{Address, Disk};
 use saltern_wire::job::Job;
-use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::target::Target;
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId};
 use std::collections::BTreeMap;
@@ -37,7 +37,9 @@ impl MemoryDisk {
 impl Disk for MemoryDisk {
     fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>> {
         match self.files.lock().get(path) {
-            Some(bytes) if bytes.len() as u64 > bytes_max => Err(Error::new(ErrorKind::FileTooLarge, "too long")),
+            Some(bytes) if bytes.len() as u64 > bytes_max => {
+                Err(Error::new(ErrorKind::FileTooLarge, "too long"))
+            }
             found => Ok(found.cloned()),
         }
     }
@@ -64,7 +66,8 @@ impl Disk for MemoryDisk {
 
     fn list(&self, dir: &Path) -> Result<Vec<String>> {
         let inside = |path: &PathBuf| {
-            (path.parent() == Some(dir)).then(|| path.file_name().and_then(|name| name.to_str()).map(str::to_owned))
+            (path.parent() == Some(dir))
+                .then(|| path.file_name().and_then(|name| name.to_str()).map(str::to_owned))
         };
         Ok(self.files.lock().keys().filter_map(inside).flatten().collect())
     }
@@ -91,12 +94,18 @@ pub(crate) fn master_list(generation: u64, version: u64, masters: &[u64]) -> Sig
         let public_key = master(*id).public_key();
         let master = MasterId(*id);
         let name = format!("m{id}");
-        let certificate = Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
+        let certificate =
+            Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
         MasterRecord {
             id: master,
             name,
             state: MasterState::Active,
-            endpoints: Endpoints { fanout: address(1), session: address(2), mesh: address(3), api: address(4) },
+            endpoints: Endpoints {
+                fanout: address(1),
+                session: address(2),
+                mesh: address(3),
+                api: address(4),
+            },
             region: String::new(),
             zone: String::new(),
             weight: 100,
@@ -106,13 +115,26 @@ pub(crate) fn master_list(generation: u64, version: u64, masters: &[u64]) -> Sig
         }
     };
     let masters = masters.iter().map(record).collect();
-    Signed::new(&MasterList { cluster: CLUSTER, generation, version, masters, succeeds: vec![], retired: vec![] }, &ca())
+    Signed::new(
+        &MasterList {
+            cluster: CLUSTER,
+            generation,
+            version,
+            masters,
+            succeeds: vec![],
+            retired: vec![],
+        },
+        &ca(),
+    )
 }
 
 /// Decisions over this ledger: two masters, generation 3, accepted.
 pub(crate) fn rules(ledger: Ledger) -> Rules {
     let mut trust = Trust::new(ca().public_key().fingerprint());
-    trust.handle_master_list(ca().public_key(), &master_list(3, 1, &[1, 2])).expect("genuine").expect("newer");
+    trust
+        .handle_master_list(ca().public_key(), &master_list(3, 1, &[1, 2]))
+        .expect("genuine")
+        .expect("newer");
     let mut rules = Rules::new(trust, ledger);
     rules.handle_ordinal(Some(ORDINAL));
     rules

@@ -1,9 +1,10 @@
 //! A minion obeys only the masters in the newest master list that it verified under the pinned CA.
 //!
-//! **Invariants.** The pin never changes while the process lives. A master list replaces another of the same cluster only if
-//! (generation, version) is higher, and that of another cluster only if it names ours as the one that it was restored from
-//! and its generation is higher: so a removed master cannot bring itself back and a fenced generation stays fenced. A job is
-//! obeyed only with the signature of a master in the master list over the very bytes that are run.
+//! **Invariants.** The pin never changes while the process lives. A master list replaces another of
+//! the same cluster only if (generation, version) is higher, and that of another cluster only if it
+//! names ours as the one that it was restored from and its generation is higher: so a removed
+//! master cannot bring itself back and a fenced generation stays fenced. A job is obeyed only with
+//! the signature of a master in the master list over the very bytes that are run.
 
 use crate::dir::KeptMasterList;
 use saltern_wire::crypto::{Fingerprint, PublicKey, SignatureError, Signed, Verified};
@@ -122,7 +123,10 @@ impl Trust {
         if let Some(old) = &self.master_list {
             if !new.replaces(old) {
                 if new.cluster != old.cluster {
-                    return Err(MasterListError::Cluster { found: new.cluster, expected: old.cluster });
+                    return Err(MasterListError::Cluster {
+                        found: new.cluster,
+                        expected: old.cluster,
+                    });
                 }
                 return Ok(None);
             }
@@ -147,10 +151,17 @@ impl Trust {
     }
 
     /// Checks a job against the master list.
-    pub fn check_job(&self, signed: &Signed<Job>, peeked: &Job) -> Result<Verified<Job>, JobRefusal> {
+    pub fn check_job(
+        &self,
+        signed: &Signed<Job>,
+        peeked: &Job,
+    ) -> Result<Verified<Job>, JobRefusal> {
         let Some(master_list) = &self.master_list else { return Err(JobRefusal::NoMasterList) };
-        // One that left is believed for what it took before: it reaches this minion through a master that is still one.
-        let Some(signer) = master_list.signer(peeked.master) else { return Err(JobRefusal::Signer(peeked.master)) };
+        // One that left is believed for what it took before: it reaches this minion through a
+        // master that is still one.
+        let Some(signer) = master_list.signer(peeked.master) else {
+            return Err(JobRefusal::Signer(peeked.master));
+        };
         let job = signed.verify(signer).map_err(|error| match error {
             SignatureError::Key | SignatureError::Forged => JobRefusal::Forged(peeked.master),
             SignatureError::Codec(error) => JobRefusal::Malformed(error.to_string()),
@@ -159,7 +170,10 @@ impl Trust {
             return Err(JobRefusal::Cluster(job.cluster));
         }
         if job.generation < master_list.generation {
-            return Err(JobRefusal::Generation { found: job.generation, lowest: master_list.generation });
+            return Err(JobRefusal::Generation {
+                found: job.generation,
+                lowest: master_list.generation,
+            });
         }
         Ok(job)
     }

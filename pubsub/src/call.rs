@@ -1,4 +1,5 @@
-//! The minion's end of a session: opens it over a link and refuses every master that does not prove itself.
+//! The minion's end of a session: opens it over a link and refuses every master that does not prove
+//! itself.
 
 use crate::channel::{MessageReceiver, MessageSender, SessionError};
 use saltern_wire::MinionId;
@@ -51,8 +52,8 @@ impl Session {
         Self::open_at_slot(link, credentials, None, entropy, timeout).await
     }
 
-    /// As [`Session::open`], with the ticket that this master gave before, if it did. Ends with [`SessionError::Slot`] when
-    /// the master has a queue.
+    /// As [`Session::open`], with the ticket that this master gave before, if it did. Ends with
+    /// [`SessionError::Slot`] when the master has a queue.
     pub async fn open_at_slot(
         link: Link,
         credentials: &MinionCredentials,
@@ -74,7 +75,11 @@ impl Session {
 }
 
 /// The three messages, from the minion's side.
-async fn handshake(mut link: Link, mut initiator: Initiator, ticket: Option<Ticket>) -> Result<Session, SessionError> {
+async fn handshake(
+    mut link: Link,
+    mut initiator: Initiator,
+    ticket: Option<Ticket>,
+) -> Result<Session, SessionError> {
     let peer = link.peer;
     let refuse = |source| SessionError::Handshake { peer: peer.clone(), source };
     let hello = match ticket {

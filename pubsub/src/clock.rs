@@ -15,7 +15,10 @@ pub struct SystemClock {
 
 impl SystemClock {
     /// Starts counting now.
-    #[allow(clippy::disallowed_methods, reason = "this is the one place that reads the machine's clock")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "this is the one place that reads the machine's clock"
+    )]
     pub fn new() -> Self {
         Self { started: Instant::now() }
     }
@@ -28,14 +31,21 @@ impl Default for SystemClock {
 }
 
 impl Clock for SystemClock {
-    #[allow(clippy::disallowed_methods, reason = "this is the one place that reads the machine's clock")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "this is the one place that reads the machine's clock"
+    )]
     fn monotonic(&self) -> Duration {
         Instant::now().saturating_duration_since(self.started)
     }
 
-    #[allow(clippy::disallowed_methods, reason = "this is the one place that reads the machine's clock")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "this is the one place that reads the machine's clock"
+    )]
     fn wall_unix_micros(&self) -> u64 {
-        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let since_epoch =
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         cast::micros(since_epoch)
     }
 }
@@ -45,9 +55,13 @@ impl Clock for SystemClock {
 pub struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
-    /// Ends the process if the kernel gives no random bytes: going on with predictable keys would be worse.
+    /// Ends the process if the kernel gives no random bytes: going on with predictable keys would
+    /// be worse.
     fn fill(&self, out: &mut [u8]) {
-        #[expect(clippy::expect_used, reason = "predictable keys would be worse than a dead process")]
+        #[expect(
+            clippy::expect_used,
+            reason = "predictable keys would be worse than a dead process"
+        )]
         getrandom::fill(out).expect("the kernel's random source works");
     }
 }

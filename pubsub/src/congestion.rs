@@ -1,10 +1,13 @@
-//! The TCP congestion control algorithm that a process selects for its connections: the setting `tcp_congestion`.
+//! The TCP congestion control algorithm that a process selects for its connections: the setting
+//! `tcp_congestion`.
 //!
-//! Most distributions default to CUBIC, which takes every lost packet for congestion. On a link with a long round trip and
-//! random loss, BBR is 15 to 50 times as fast (ADR 56). Only the sender's algorithm matters, so both ends select their own.
+//! Most distributions default to CUBIC, which takes every lost packet for congestion. On a link
+//! with a long round trip and random loss, BBR is 15 to 50 times as fast (ADR 56). Only the
+//! sender's algorithm matters, so both ends select their own.
 //!
-//! **Invariants.** The algorithm is selected on each established connection, never on a listener: a route's `congctl`
-//! overrides what a socket inherits or has selected before it connects. A refusal never fails a connection.
+//! **Invariants.** The algorithm is selected on each established connection, never on a listener: a
+//! route's `congctl` overrides what a socket inherits or has selected before it connects. A refusal
+//! never fails a connection.
 
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -17,7 +20,8 @@ use std::sync::Arc;
 /// The value of the setting that leaves the choice to the kernel.
 const SYSTEM: &str = "system";
 
-/// Longest name of an algorithm, in bytes: the kernel's `TCP_CA_NAME_MAX`, less the terminating zero.
+/// Longest name of an algorithm, in bytes: the kernel's `TCP_CA_NAME_MAX`, less the terminating
+/// zero.
 const NAME_BYTES_MAX: usize = 15;
 
 /// The algorithm to select, BBR by default. Clones share the record of the kernel's last refusal.
@@ -38,14 +42,16 @@ struct Outcome {
 /// A value of `tcp_congestion` that cannot name an algorithm.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is not a congestion control algorithm: write a name such as bbr or cubic, or system for the kernel's default"
+    "{0:?} is not a congestion control algorithm: write a name such as bbr or cubic, \
+     or system for the kernel's default"
 )]
 pub struct InvalidAlgorithm(String);
 
 impl Congestion {
     /// Selects the algorithm on `socket`, which should be an established TCP connection.
     ///
-    /// If the kernel refuses, the socket keeps its algorithm. The first refusal is logged; see also [`Self::refusal`].
+    /// If the kernel refuses, the socket keeps its algorithm. The first refusal is logged; see also
+    /// [`Self::refusal`].
     pub fn select(&self, socket: &impl AsFd) {
         let Some(algorithm) = &self.algorithm else { return };
         let selected = SockRef::from(socket).set_tcp_congestion(algorithm.as_bytes());
@@ -55,12 +61,15 @@ impl Congestion {
         if !outcome.logged
             && let Some(refusal) = &outcome.refusal
         {
-            tracing::warn!("{refusal}. Connections use the system's default, which may be slow on lossy links");
+            tracing::warn!(
+                "{refusal}. Connections use the system's default, which may be slow on lossy links"
+            );
             outcome.logged = true;
         }
     }
 
-    /// Tries the algorithm on a spare socket, so that a refusal is known before the first connection.
+    /// Tries the algorithm on a spare socket, so that a refusal is known before the first
+    /// connection.
     pub fn probe(&self) {
         // If no socket can be opened now, the first connection finds out.
         if let Ok(socket) = Socket::new(Domain::IPV4, Type::STREAM, None) {
@@ -68,7 +77,8 @@ impl Congestion {
         }
     }
 
-    /// Returns why the kernel refused the most recent selection, and what to do about it. `None` if it succeeded.
+    /// Returns why the kernel refused the most recent selection, and what to do about it. `None` if
+    /// it succeeded.
     pub fn refusal(&self) -> Option<String> {
         self.outcome.lock().refusal.clone()
     }
@@ -77,9 +87,9 @@ impl Congestion {
 fn describe_refusal(algorithm: &str, error: &io::Error) -> String {
     let cause = match error.kind() {
         ErrorKind::NotFound => format!("its module is not loaded; run `modprobe tcp_{algorithm}`"),
-        ErrorKind::PermissionDenied => {
-            "add it to net.ipv4.tcp_allowed_congestion_control, and remove any `congctl lock` from the route".into()
-        }
+        ErrorKind::PermissionDenied => "add it to net.ipv4.tcp_allowed_congestion_control, \
+                                        and remove any `congctl lock` from the route"
+            .into(),
         _ => error.to_string(),
     };
     format!("the kernel refuses tcp_congestion {algorithm}: {cause}")
@@ -103,7 +113,8 @@ impl FromStr for Congestion {
     type Err = InvalidAlgorithm;
 
     fn from_str(name: &str) -> Result<Self, InvalidAlgorithm> {
-        let is_valid = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+        let is_valid =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_valid) {
             return Err(InvalidAlgorithm(name.chars().take(100).collect()));
         }

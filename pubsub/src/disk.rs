@@ -1,9 +1,11 @@
 //! Small files, kept durably.
 //!
-//! **Invariants.** After `replace`, `append` or `remove` returned, the change survives a power cut: file and directory were
-//! synced. A reader never sees half a file. Files are made with mode 0600 and directories with 0700. Errors name the path.
+//! **Invariants.** After `replace`, `append` or `remove` returned, the change survives a power cut:
+//! file and directory were synced. A reader never sees half a file. Files are made with mode 0600
+//! and directories with 0700. Errors name the path.
 //!
-//! One writer per file: two that replace the same file at the same time would share its temporary name.
+//! One writer per file: two that replace the same file at the same time would share its temporary
+//! name.
 
 use saltern_wire::io::Disk;
 use saltern_wire::testing::planted::{self, Planted};
@@ -16,7 +18,8 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemDisk;
 
-/// Ends the name of a file that is being written. A crash may leave one; it is overwritten by the next write and never listed.
+/// Ends the name of a file that is being written. A crash may leave one; it is overwritten by the
+/// next write and never listed.
 const TEMPORARY_SUFFIX: &str = ".tmp~";
 
 /// Puts the path in front of what the system said.
@@ -51,7 +54,8 @@ impl Disk for SystemDisk {
         let mut bytes = Vec::new();
         file.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(at(path))?;
         if bytes.len() as u64 > bytes_max {
-            let cause = format!("{}: longer than the {bytes_max} bytes that fit here", path.display());
+            let cause =
+                format!("{}: longer than the {bytes_max} bytes that fit here", path.display());
             return Err(Error::new(ErrorKind::FileTooLarge, cause));
         }
         Ok(Some(bytes))
@@ -61,16 +65,27 @@ impl Disk for SystemDisk {
         self.replace_after(path, bytes, &mut || Ok(()))
     }
 
-    fn replace_after(&self, path: &Path, bytes: &[u8], before_rename: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+    fn replace_after(
+        &self,
+        path: &Path,
+        bytes: &[u8],
+        before_rename: &mut dyn FnMut() -> Result<()>,
+    ) -> Result<()> {
         let temporary = temporary(path);
-        // Remove what an interrupted write left. The file is created anew and no link is followed: the directory's owner may have fewer
-        // privileges than this process, and must not be able to make it overwrite another file.
+        // Remove what an interrupted write left. The file is created anew and no link is followed:
+        // the directory's owner may have fewer privileges than this process, and must not be able
+        // to make it overwrite another file.
         match std::fs::remove_file(&temporary) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(&temporary)(error)),
             Ok(()) | Err(_) => {}
         }
         let mut options = OpenOptions::new();
-        let mut file = options.write(true).create_new(true).mode(0o600).open(&temporary).map_err(at(&temporary))?;
+        let mut file = options
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&temporary)
+            .map_err(at(&temporary))?;
         let written = file.write_all(bytes).and_then(|()| file.sync_all());
         // Half a file would hold the last room of a full disk.
         written.inspect_err(|_| drop(std::fs::remove_file(&temporary))).map_err(at(&temporary))?;
@@ -176,7 +191,8 @@ mod tests {
     #[test]
     fn errors_name_the_path() {
         let home = tempfile::tempdir().expect("temporary directory");
-        let error = SystemDisk.replace(&home.path().join("missing/x"), b"").expect_err("no directory");
+        let error =
+            SystemDisk.replace(&home.path().join("missing/x"), b"").expect_err("no directory");
         assert!(error.to_string().contains("missing/x"), "{error}");
         let error = SystemDisk.read(home.path(), 10).expect_err("a directory is no file");
         assert!(error.to_string().contains(&home.path().display().to_string()), "{error}");

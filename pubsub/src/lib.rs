@@ -1,4 +1,5 @@
-//! The transport: sessions between minions and masters (port 4506) and each master's fan-out (port 4505).
+//! The transport: sessions between minions and masters (port 4506) and each master's fan-out (port
+//! 4505).
 //!
 //! ```text
 //!   minion                                          master
@@ -8,12 +9,13 @@
 //!                 zmq (ZeroMQ behind the ZMTP proxy)   ·   memory (tests, simulation)
 //! ```
 //!
-//! [`clock`], [`disk`], [`signals`] and [`terminal`] are the other edges of a process. Only [`clock`] reads the machine's clock and random source; only
-//! `zmq` knows that ZeroMQ exists.
+//! [`clock`], [`disk`], [`signals`] and [`terminal`] are the other edges of a process. Only
+//! [`clock`] reads the machine's clock and random source; only `zmq` knows that ZeroMQ exists.
 //!
-//! **Invariants.** A session's identity is what its handshake proved. Whatever comes from a socket is bounded before it is
-//! stored, and decrypted before it is decoded. A link or a subscription that failed once is over: nothing here reconnects,
-//! because where to go next is the minion's decision.
+//! **Invariants.** A session's identity is what its handshake proved. Whatever comes from a socket
+//! is bounded before it is stored, and decrypted before it is decoded. A link or a subscription
+//! that failed once is over: nothing here reconnects, because where to go next is the minion's
+//! decision.
 //!
 //! **It refuses** to know what a job is, to keep anything on disk, and to retry.
 

@@ -1,7 +1,9 @@
-//! A master's fan-out: seals every broadcast once and hands it to the transport for all subscribers.
+//! A master's fan-out: seals every broadcast once and hands it to the transport for all
+//! subscribers.
 //!
-//! **Invariants.** The key is random, lives in memory only, and is new on every boot. A frame is sealed under the newest
-//! key at once; a minion that still holds the old one gets the new one in its session.
+//! **Invariants.** The key is random, lives in memory only, and is new on every boot. A frame is
+//! sealed under the newest key at once; a minion that still holds the old one gets the new one in
+//! its session.
 
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Identity;
@@ -19,8 +21,14 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Publishes on `fanout` as `master`, whose key is `identity`, under a first key drawn from `entropy`.
-    pub fn new(fanout: Arc<dyn Fanout>, master: MasterId, identity: Identity, entropy: Arc<dyn Entropy>) -> Self {
+    /// Publishes on `fanout` as `master`, whose key is `identity`, under a first key drawn from
+    /// `entropy`.
+    pub fn new(
+        fanout: Arc<dyn Fanout>,
+        master: MasterId,
+        identity: Identity,
+        entropy: Arc<dyn Entropy>,
+    ) -> Self {
         let stream = u32::from_be_bytes(draw(&*entropy));
         let key = FanoutKey { master, epoch: 1, stream, key: draw(&*entropy) };
         let sealer = FrameSealer::new(key, identity.clone());
@@ -37,14 +45,16 @@ impl Publisher {
         self.sealer.sealed()
     }
 
-    /// Sends `broadcast` to every subscriber. Returns at once. [`SealError::Exhausted`] asks for [`Publisher::rekey`].
+    /// Sends `broadcast` to every subscriber. Returns at once. [`SealError::Exhausted`] asks for
+    /// [`Publisher::rekey`].
     pub fn publish(&mut self, broadcast: &Broadcast) -> Result<(), SealError> {
         self.fanout.publish(self.sealer.seal(broadcast)?);
         Ok(())
     }
 
-    /// Draws a new key of the next epoch and seals under it from now on. The caller hands the returned key to every
-    /// session that may keep listening: after a key was revoked, and at the latest every hour.
+    /// Draws a new key of the next epoch and seals under it from now on. The caller hands the
+    /// returned key to every session that may keep listening: after a key was revoked, and at the
+    /// latest every hour.
     pub fn rekey(&mut self) -> FanoutKey {
         let old = self.sealer.key();
         let key = FanoutKey {
@@ -57,7 +67,8 @@ impl Publisher {
         key
     }
 
-    /// Draws a capability that lets one connection subscribe. The session that hands it out revokes it when it ends.
+    /// Draws a capability that lets one connection subscribe. The session that hands it out revokes
+    /// it when it ends.
     pub fn admit(&self) -> Capability {
         let capability = Capability::issue(&*self.entropy);
         self.fanout.admit(capability);

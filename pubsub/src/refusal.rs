@@ -1,7 +1,8 @@
-//! What sessions refused, counted by reason: on a master, strangers and changed messages; on a minion, impostors of masters.
+//! What sessions refused, counted by reason: on a master, strangers and changed messages; on a
+//! minion, impostors of masters.
 //!
-//! The reasons are a fixed few words, fit for a label of metrics. Frames of the fan-out have their own counters:
-//! [`crate::subscriber::RefusedFrames`].
+//! The reasons are a fixed few words, fit for a label of metrics. Frames of the fan-out have their
+//! own counters: [`crate::subscriber::RefusedFrames`].
 
 use crate::channel::SessionError;
 use parking_lot::Mutex;
@@ -31,7 +32,8 @@ impl SessionError {
     }
 }
 
-/// How often each reason came up. One for a process; the code that handles a [`SessionError`] notes it.
+/// How often each reason came up. One for a process; the code that handles a [`SessionError`] notes
+/// it.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<BTreeMap<&'static str, u64>>);
 

@@ -1,7 +1,8 @@
 //! The master's end of a session: proves the master, and learns which minion is there.
 //!
-//! What comes out is an identity that was proven, not one that is accepted: that is for the truth to say. A [`Caller`] is
-//! a peer that has proved nothing yet and may still be sent away with a slot, before any cryptography.
+//! What comes out is an identity that was proven, not one that is accepted: that is for the truth
+//! to say. A [`Caller`] is a peer that has proved nothing yet and may still be sent away with a
+//! slot, before any cryptography.
 
 use crate::channel::{MessageReceiver, MessageSender, SessionError, in_time};
 use crate::clock::SystemClock;
@@ -50,7 +51,8 @@ pub struct ServedSession {
     pub receiver: ServedReceiver,
     /// How long this side's cryptography took.
     pub worked: Duration,
-    /// How long the minion took to answer: the round trip, its cryptography, and whatever else it has to do.
+    /// How long the minion took to answer: the round trip, its cryptography, and whatever else it
+    /// has to do.
     pub waited: Duration,
 }
 

@@ -19,10 +19,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Whether a stop signal has arrived. The signal handler sets this itself, so no task has to run first.
+/// Whether a stop signal has arrived. The signal handler sets this itself, so no task has to run
+/// first.
 static STOP_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
-/// Whether the process is about to replace itself. While this is set, the handler of a stop signal exits at once.
+/// Whether the process is about to replace itself. While this is set, the handler of a stop signal
+/// exits at once.
 static EXEC_PENDING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// A listener for SIGTERM and SIGINT. It remembers a signal that arrives while no task is waiting.
@@ -37,13 +39,17 @@ impl StopSignals {
     /// Must be called inside a tokio runtime. Fails if the system refuses to install a handler.
     pub fn listen() -> io::Result<Self> {
         for stop_signal in [SIGTERM, SIGINT] {
-            // The order matters. The handler sets one flag and then reads the other, and `exec_unless_stopping` does the
-            // reverse, so at least one of the two notices the other.
+            // The order matters. The handler sets one flag and then reads the other, and
+            // `exec_unless_stopping` does the reverse, so at least one of the two notices the
+            // other.
             flag::register(stop_signal, Arc::clone(&STOP_REQUESTED))?;
             flag::register_conditional_shutdown(stop_signal, 0, Arc::clone(&EXEC_PENDING))?;
         }
 
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
     }
 
     /// Waits for the next stop signal. Cancel safe.
@@ -57,13 +63,14 @@ impl StopSignals {
 
 /// Replaces this process with `command`, or exits with status 0 if a stop signal has arrived.
 ///
-/// A signal that was handled before `exec` is unknown to the new program, which would keep running although it was told to
-/// stop. Neither way runs destructors. Returns only if `exec` fails.
+/// A signal that was handled before `exec` is unknown to the new program, which would keep running
+/// although it was told to stop. Neither way runs destructors. Returns only if `exec` fails.
 pub fn exec_unless_stopping(command: &mut Command) -> io::Error {
     EXEC_PENDING.store(true, Ordering::SeqCst);
     if STOP_REQUESTED.load(Ordering::SeqCst) {
         tracing::info!("received a stop signal during a restart; exiting instead of restarting");
-        // Unlike `std::process::exit`, this does not destroy the C++ globals that other threads may still use.
+        // Unlike `std::process::exit`, this does not destroy the C++ globals that other threads may
+        // still use.
         signal_hook::low_level::exit(0);
     }
 
@@ -72,9 +79,11 @@ pub fn exec_unless_stopping(command: &mut Command) -> io::Error {
     error
 }
 
-/// Keeps SIGUSR1 and SIGUSR2 from killing this process. Programs that it starts get the default behaviour.
+/// Keeps SIGUSR1 and SIGUSR2 from killing this process. Programs that it starts get the default
+/// behaviour.
 ///
-/// Every process of a daemon calls this first, because `systemctl kill` sends a signal to all of them.
+/// Every process of a daemon calls this first, because `systemctl kill` sends a signal to all of
+/// them.
 pub fn survive_user_signals() {
     for user_signal in [SIGUSR1, SIGUSR2] {
         // Registration fails only for signals that cannot be caught.
@@ -84,8 +93,8 @@ pub fn survive_user_signals() {
 
 /// Answers SIGUSR1 and SIGUSR2 in the log, until the process ends.
 ///
-/// The answers come from a thread of their own, because operators send SIGUSR1 when the other threads seem to hang.
-/// Fails if the system refuses the handlers or the thread.
+/// The answers come from a thread of their own, because operators send SIGUSR1 when the other
+/// threads seem to hang. Fails if the system refuses the handlers or the thread.
 pub fn log_user_signals() -> io::Result<()> {
     let mut signals = Signals::new([SIGUSR1, SIGUSR2])?;
     let answer = move || {
@@ -94,7 +103,10 @@ pub fn log_user_signals() -> io::Result<()> {
                 log_threads();
             } else {
                 let pid = std::process::id();
-                tracing::warn!("received SIGUSR2, but there is no built-in profiler; use `perf record -g -p {pid}`");
+                tracing::warn!(
+                    "received SIGUSR2, but there is no built-in profiler; \
+                     use `perf record -g -p {pid}`"
+                );
             }
         }
     };
@@ -103,10 +115,14 @@ pub fn log_user_signals() -> io::Result<()> {
     Ok(())
 }
 
-/// Logs one line for each thread. The lines are warnings, so that they also appear with `log_level: warning`.
+/// Logs one line for each thread. The lines are warnings, so that they also appear with
+/// `log_level: warning`.
 fn log_threads() {
     let pid = std::process::id();
-    tracing::warn!("received SIGUSR1; the threads of this process follow. For their stacks, run `eu-stack -p {pid}`");
+    tracing::warn!(
+        "received SIGUSR1; the threads of this process follow. \
+         For their stacks, run `eu-stack -p {pid}`"
+    );
 
     let threads = match std::fs::read_dir("/proc/self/task") {
         Ok(threads) => threads,
@@ -115,7 +131,9 @@ fn log_threads() {
     for thread in threads.flatten() {
         let directory = thread.path();
         let status = read_trimmed(&directory.join("status"));
-        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
+        let field = |name: &str| {
+            status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim()
+        };
 
         // The first figure of `schedstat` is the time on a processor, in nanoseconds.
         let schedstat = read_trimmed(&directory.join("schedstat"));
@@ -132,7 +150,8 @@ fn log_threads() {
     }
 }
 
-/// Reads a file of `/proc`. The text is empty if the thread has ended meanwhile, or if the kernel lacks the file.
+/// Reads a file of `/proc`. The text is empty if the thread has ended meanwhile, or if the kernel
+/// lacks the file.
 fn read_trimmed(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }

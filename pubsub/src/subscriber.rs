@@ -1,7 +1,9 @@
-//! A minion's end of a master's fan-out: opens frames, passes on what is genuine, counts what is not.
+//! A minion's end of a master's fan-out: opens frames, passes on what is genuine, counts what is
+//! not.
 //!
-//! Session and fan-out are two connections, so the first frames of a new key may come before the key does. They are signed
-//! by the master all the same, and wait here, a bounded number of them, until the session brings the key.
+//! Session and fan-out are two connections, so the first frames of a new key may come before the
+//! key does. They are signed by the master all the same, and wait here, a bounded number of them,
+//! until the session brings the key.
 
 use crate::channel::CHUNK_BYTES;
 use bytes::Bytes;
@@ -14,8 +16,9 @@ use saltern_wire::session::Grant;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Most bytes of frames that wait for their key: a few of the largest, or some hundred ordinary ones. A key is behind its
-/// first frame by less than a second; what does not fit is repaired when the master offers its open jobs again.
+/// Most bytes of frames that wait for their key: a few of the largest, or some hundred ordinary
+/// ones. A key is behind its first frame by less than a second; what does not fit is repaired when
+/// the master offers its open jobs again.
 const PARKED_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
 /// Frames that were not passed on, by reason.
@@ -49,12 +52,14 @@ pub struct Subscriber {
     parked_bytes: usize,
     ready: VecDeque<Broadcast>,
     refused: RefusedFrames,
-    /// How much of an incomplete frame [`Subscriber::poll_progress`] has reported since the last genuine one, in bytes.
+    /// How much of an incomplete frame [`Subscriber::poll_progress`] has reported since the last
+    /// genuine one, in bytes.
     reported_bytes: usize,
 }
 
 impl Subscriber {
-    /// Subscribes with what `grant` gives; `public_key` is the certified key of the master that gave it.
+    /// Subscribes with what `grant` gives; `public_key` is the certified key of the master that
+    /// gave it.
     pub async fn open(
         transport: &dyn Transport,
         grant: &Grant,
@@ -87,10 +92,11 @@ impl Subscriber {
         }
     }
 
-    /// Returns whether another [`CHUNK_BYTES`] of an incomplete frame have arrived since this last returned `true`.
+    /// Returns whether another [`CHUNK_BYTES`] of an incomplete frame have arrived since this last
+    /// returned `true`.
     ///
-    /// These bytes are not authenticated. Only a genuine frame resets the count, so forged bytes can pass for progress at most
-    /// `FANOUT_FRAME_BYTES_MAX / CHUNK_BYTES` times in a row.
+    /// These bytes are not authenticated. Only a genuine frame resets the count, so forged bytes
+    /// can pass for progress at most `FANOUT_FRAME_BYTES_MAX / CHUNK_BYTES` times in a row.
     pub fn poll_progress(&mut self) -> bool {
         let arrived = self.link.partial_bytes();
         let has_advanced = arrived >= self.reported_bytes + CHUNK_BYTES;
@@ -129,9 +135,10 @@ impl Subscriber {
                 return;
             }
             OpenError::UnknownEpoch { .. } => self.refused.unknown_epoch += 1,
-            OpenError::Short { .. } | OpenError::Large { .. } | OpenError::Version { .. } | OpenError::Codec(_) => {
-                self.refused.malformed += 1
-            }
+            OpenError::Short { .. }
+            | OpenError::Large { .. }
+            | OpenError::Version { .. }
+            | OpenError::Codec(_) => self.refused.malformed += 1,
             OpenError::WrongMaster { .. } => self.refused.wrong_master += 1,
             OpenError::Forged { .. } | OpenError::Sealed { .. } => self.refused.forged += 1,
             OpenError::Replayed { .. } => self.refused.replayed += 1,

@@ -5,7 +5,8 @@ use std::fs::OpenOptions;
 use std::io::{self, BufRead, BufReader, Write};
 use zeroize::Zeroizing;
 
-/// Prompts on the terminal of this process, whatever stdin and stdout are, and reads one line that is not shown.
+/// Prompts on the terminal of this process, whatever stdin and stdout are, and reads one line that
+/// is not shown.
 pub fn ask_secret(prompt: &str) -> io::Result<Zeroizing<String>> {
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty")?;
     if !isatty(&terminal) {

@@ -1,4 +1,5 @@
-//! File descriptors are given back, and a lack of them is survived. A process of its own, because it counts its own.
+//! File descriptors are given back, and a lack of them is survived. A process of its own, because
+//! it counts its own.
 
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::io::{Address, Capability, Fanout, Listener, Transport};
@@ -14,7 +15,10 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    assert!(tokio::time::timeout(Duration::from_secs(20), wait).await.is_ok(), "{what}: not within 20 s");
+    assert!(
+        tokio::time::timeout(Duration::from_secs(20), wait).await.is_ok(),
+        "{what}: not within 20 s"
+    );
 }
 
 fn descriptors() -> usize {
@@ -72,7 +76,8 @@ async fn connect(address: &Address, bytes: &[u8]) -> TcpStream {
     stream
 }
 
-/// Checks the cost per connection from which [`saltern_pubsub::zmq::Needs`] computes how many minions fit.
+/// Checks the cost per connection from which [`saltern_pubsub::zmq::Needs`] computes how many
+/// minions fit.
 #[tokio::test]
 async fn a_connection_costs_a_master_one_descriptor() {
     const EACH: usize = 40;
@@ -111,7 +116,8 @@ async fn a_connection_costs_a_minion_one_descriptor() {
         links.push((ours.expect("dial"), theirs.expect("accept")));
         let capability = Capability([number as u8; 16]);
         fanout.admit(capability);
-        subscriptions.push(transport.subscribe(&fanout.address(), capability).await.expect("subscribe"));
+        subscriptions
+            .push(transport.subscribe(&fanout.address(), capability).await.expect("subscribe"));
         if number == 0 {
             before = settled().await;
         }
@@ -137,7 +143,10 @@ async fn attack(address: &Address) {
 
 #[tokio::test]
 async fn descriptors_come_back_and_their_lack_is_survived() {
-    let limits = ConnectionLimits { handshake_timeout: Duration::from_secs(2), ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        handshake_timeout: Duration::from_secs(2),
+        ..ConnectionLimits::default()
+    };
     let (transport, mut listener, fanout) = ports(limits).await;
     let mut round = 0;
     let mut before = 0;
@@ -153,7 +162,10 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
         until("subscribers leave", || fanout.subscribers() == 0).await;
         let now = settled().await;
         if round == 1 {
-            assert!(now <= before, "{before} descriptors after the first round, {now} after the second");
+            assert!(
+                now <= before,
+                "{before} descriptors after the first round, {now} after the second"
+            );
         }
         (before, round) = (now, round + 1);
     }

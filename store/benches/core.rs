@@ -1,6 +1,8 @@
-//! What one core does with the log and the state: append, apply, decode. `cargo bench -p saltern-store`.
+//! What one core does with the log and the state: append, apply, decode.
+//! `cargo bench -p saltern-store`.
 //!
-//! Whole figures, with disks and other masters, are `ops/bench raft`'s; these tell which of the three became slower.
+//! Whole figures, with disks and other masters, are `ops/bench raft`'s; these tell which of the
+//! three became slower.
 
 #[allow(dead_code, reason = "it is shared with the tests, which use more of it")]
 #[path = "../tests/store/entry.rs"]
@@ -33,16 +35,19 @@ fn main() {
     divan::main();
 }
 
-/// One group of entries through queue, write and sync: on this disk, and in memory for what it costs the processor.
+/// One group of entries through queue, write and sync: on this disk, and in memory for what it
+/// costs the processor.
 #[divan::bench(args = ["memory", "rocks"])]
 fn append(bencher: Bencher<'_, '_>, engine: &str) {
     let bench = engine_named(engine);
-    let log = Log::<Entry>::open(&*bench.engine, &bench.dir("log"), FlushBy::Thread, StoreHealth::new());
+    let log =
+        Log::<Entry>::open(&*bench.engine, &bench.dir("log"), FlushBy::Thread, StoreHealth::new());
     let log = log.expect("a new log");
     let mut next = 1;
     bencher.counter(ItemsCount::new(GROUP)).bench_local(|| {
         let text = "x".repeat(PAYLOAD_BYTES);
-        let entries = (next..next + GROUP).map(|index| Entry { index, text: text.clone() }).collect();
+        let entries =
+            (next..next + GROUP).map(|index| Entry { index, text: text.clone() }).collect();
         next += GROUP;
         let (done, durable) = mpsc::channel();
         log.append(entries, Box::new(move |result| done.send(result).expect("the bench waits")));
@@ -93,8 +98,13 @@ fn apply_single(bencher: Bencher<'_, '_>, engine: &str) {
 #[divan::bench]
 fn decode(bencher: Bencher<'_, '_>) {
     let jid = JobId::mint(LogicalTime::from_unix_micros(world::BEGIN), 0);
-    let proposal =
-        Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command: record(jid), actor: None };
+    let proposal = Proposal {
+        request: None,
+        by: MasterId(1),
+        stamp: LogicalTime::ZERO,
+        command: record(jid),
+        actor: None,
+    };
     let bytes = saltern_wire::encode(&proposal);
     bencher
         .counter(ItemsCount::new(RETURNS))
@@ -108,7 +118,8 @@ fn engine_named(name: &str) -> Bench {
 fn record(jid: JobId) -> Command {
     let outcome = world::outcome(&"x".repeat(PAYLOAD_BYTES), true);
     let parts: Vec<ReturnPart> = ReturnPart::split(jid, &outcome).expect("it is small");
-    let returns = (1..=RETURNS).flat_map(|ordinal| parts.iter().map(move |part| (Ordinal(ordinal), part.clone())));
+    let returns = (1..=RETURNS)
+        .flat_map(|ordinal| parts.iter().map(move |part| (Ordinal(ordinal), part.clone())));
     Command::Job(JobCommand::Record { returns: returns.collect() })
 }
 
@@ -119,5 +130,8 @@ fn request(number: u64) -> RequestId {
 fn note(minion: Ordinal, counter: u64) -> Command {
     let value = Some(Value::String("x".repeat(PAYLOAD_BYTES)));
     let stamp = MineStamp { incarnation: 1, counter };
-    Command::Mine(MineCommand::Report { minion, reports: vec![MineReport { function: "note".into(), value, stamp }] })
+    Command::Mine(MineCommand::Report {
+        minion,
+        reports: vec![MineReport { function: "note".into(), value, stamp }],
+    })
 }

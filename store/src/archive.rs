@@ -1,25 +1,27 @@
-//! Exports the state of a running master as rows, and imports rows into an empty directory. Backups are made of these.
+//! Exports the state of a running master as rows, and imports rows into an empty directory. Backups
+//! are made of these.
 //!
 //! ```text
 //!   Tables ─ checkpoint ─▶ Export ─ row by row, each one checked ─▶ (archive) ─ row by row ─▶ Import ─▶ a directory for Tables::open
 //!                             └─▶ scratch: a copy to try out what entries would do
 //! ```
 //!
-//! **Invariants.** An export is the state at one entry, whatever is applied meanwhile; its directory goes with it. Every row is
-//! decoded on its way out and on its way in, so that nothing leaves or enters that this build cannot read. An import counts
-//! as a state only once all of it is on the disk.
+//! **Invariants.** An export is the state at one entry, whatever is applied meanwhile; its
+//! directory goes with it. Every row is decoded on its way out and on its way in, so that nothing
+//! leaves or enters that this build cannot read. An import counts as a state only once all of it is
+//! on the disk.
 
 use crate::error::StoreError;
+use crate::health::StoreHealth;
 use crate::index::Index;
 use crate::kv::{Batch, Direction, Engine, Kind, Kv, Span, Table};
-use crate::health::StoreHealth;
-use crate::tables::{CURRENT, FIRST, Tables, current_text, dir_name};
 use crate::table;
+use crate::tables::{CURRENT, FIRST, Tables, current_text, dir_name};
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::key::KeyState;
 use saltern_wire::master::MasterList;
-use saltern_wire::{LogicalTime, LogIndex};
+use saltern_wire::{LogIndex, LogicalTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -39,14 +41,19 @@ pub struct Export {
 }
 
 impl Export {
-    /// Takes the state as it is now, into `dir`, which is this export's own: what is there is removed.
+    /// Takes the state as it is now, into `dir`, which is this export's own: what is there is
+    /// removed.
     pub fn begin(engine: Arc<dyn Engine>, state: &Tables, dir: &Path) -> Result<Self, StoreError> {
         let health = state.health().clone();
         let (index, kv) = health.noted(Self::open(engine.as_ref(), state, dir))?;
         Ok(Self { engine, dir: dir.into(), kv: Some(kv), index, health })
     }
 
-    fn open(engine: &dyn Engine, state: &Tables, dir: &Path) -> Result<(Index, Arc<dyn Kv>), StoreError> {
+    fn open(
+        engine: &dyn Engine,
+        state: &Tables,
+        dir: &Path,
+    ) -> Result<(Index, Arc<dyn Kv>), StoreError> {
         remove(engine, dir)?;
         if let Some(parent) = dir.parent() {
             engine.make_dir(parent)?;
@@ -76,8 +83,8 @@ impl Export {
         self.index.usable(tree).collect()
     }
 
-    /// Calls `visit` with every row, table by table, in the order of their keys. Gives what people count, or `None` if the
-    /// visit was ended early.
+    /// Calls `visit` with every row, table by table, in the order of their keys. Gives what people
+    /// count, or `None` if the visit was ended early.
     pub fn rows(
         &self,
         visit: &mut dyn FnMut(&'static str, &[u8], &[u8]) -> ControlFlow<()>,
@@ -107,7 +114,9 @@ impl Export {
 
     fn counts(&self, rows: &BTreeMap<Table, u64>) -> BTreeMap<String, u64> {
         let of = |table: Table| rows.get(&table).copied().unwrap_or(0);
-        let keys = |state: KeyState| self.index.keys.values().filter(|record| record.state == state).count() as u64;
+        let keys = |state: KeyState| {
+            self.index.keys.values().filter(|record| record.state == state).count() as u64
+        };
         let counts = [
             ("keys_accepted", keys(KeyState::Accepted)),
             ("keys_pending", keys(KeyState::Pending)),
@@ -137,8 +146,13 @@ fn remove(engine: &dyn Engine, dir: &Path) -> Result<(), StoreError> {
     engine.remove(&dir.with_extension("tmp"))
 }
 
-/// A copy of `state` in `dir`, which is the copy's own, to try out what entries would do. The caller removes the directory.
-pub fn scratch(engine: Arc<dyn Engine>, state: &Tables, dir: &Path) -> Result<Arc<Tables>, StoreError> {
+/// A copy of `state` in `dir`, which is the copy's own, to try out what entries would do. The
+/// caller removes the directory.
+pub fn scratch(
+    engine: Arc<dyn Engine>,
+    state: &Tables,
+    dir: &Path,
+) -> Result<Arc<Tables>, StoreError> {
     engine.remove(dir)?;
     engine.make_dir(dir)?;
     state.checkpoint(&dir.join(dir_name(FIRST)))?;
@@ -167,7 +181,8 @@ impl Import {
         Ok(Self { engine, dir: dir.into(), kv, batch: Batch::default(), bytes: 0 })
     }
 
-    /// Adds a row. Refused: one of a table that this build does not know, and one that it cannot read.
+    /// Adds a row. Refused: one of a table that this build does not know, and one that it cannot
+    /// read.
     pub fn row(&mut self, table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let known = known(table)?;
         table::check(known, key, value)?;
@@ -198,7 +213,11 @@ pub fn check_row(table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError
 }
 
 fn known(table: &str) -> Result<Table, StoreError> {
-    let unknown =
-        || StoreError::corrupt(format!("the table {table:?}"), "this build does not know it: use a newer one");
+    let unknown = || {
+        StoreError::corrupt(
+            format!("the table {table:?}"),
+            "this build does not know it: use a newer one",
+        )
+    };
     Table::OF_STATE.into_iter().find(|known| known.name() == table).ok_or_else(unknown)
 }

@@ -1,12 +1,13 @@
 //! Verifies a data directory that no master has open, and changes nothing in it.
 //!
-//! Everything is read and decoded that a running master would ever read: the durable mark, every entry of the log, every row
-//! of every table past all caches, every file of every snapshot against its digest; then whether they fit each other.
+//! Everything is read and decoded that a running master would ever read: the durable mark, every
+//! entry of the log, every row of every table past all caches, every file of every snapshot against
+//! its digest; then whether they fit each other.
 //!
 //! **It refuses** a directory that a master has open: what it found would not hold a moment later.
 
-use crate::error::StoreError;
 use crate::dir::{Ends, LOG, SNAPSHOTS, STATE};
+use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::{Engine, Kind};
 use crate::log::{LogEntry, Tail};
@@ -71,7 +72,9 @@ impl CheckReport {
 
     /// Whether a master may start on this directory.
     pub fn is_sound(&self) -> bool {
-        self.items.iter().all(|item| !matches!(item.verdict, Verdict::Corrupt | Verdict::Newer | Verdict::Unreadable))
+        self.items.iter().all(|item| {
+            !matches!(item.verdict, Verdict::Corrupt | Verdict::Newer | Verdict::Unreadable)
+        })
     }
 
     /// The first thing that is corrupt, as one line.
@@ -104,8 +107,8 @@ impl CheckReport {
     }
 }
 
-/// Verifies the data directory of a master that is not running. An error means that it could not be looked at: it is in use, or
-/// it is no directory.
+/// Verifies the data directory of a master that is not running. An error means that it could not be
+/// looked at: it is in use, or it is no directory.
 pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckReport, StoreError> {
     let _held = engine.hold(&data_dir.join(LOG))?;
     let mut report = CheckReport { items: Vec::new() };
@@ -115,19 +118,27 @@ pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckR
     let snapshot = check_snapshots(engine, data_dir, &mut report)?;
     if let (Some(standing), Some(applied)) = (log, applied) {
         let ends = Ends {
-            log_is_empty: standing.last.is_none() && standing.purged.is_none() && standing.vote.is_none(),
+            log_is_empty: standing.last.is_none()
+                && standing.purged.is_none()
+                && standing.vote.is_none(),
             purged: standing.purged.unwrap_or(0),
             applied,
             snapshot,
         };
-        let fit = ends.check().map(|()| ((), Verdict::Sound, "no entry is missing between them".to_owned()));
+        let fit = ends
+            .check()
+            .map(|()| ((), Verdict::Sound, "no entry is missing between them".to_owned()));
         report.take("log, state and snapshots together", fit);
     }
     Ok(report)
 }
 
 /// `Some(None)`: there is no mark.
-fn check_mark(engine: &dyn Engine, data_dir: &Path, report: &mut CheckReport) -> Option<Option<MarkRow>> {
+fn check_mark(
+    engine: &dyn Engine,
+    data_dir: &Path,
+    report: &mut CheckReport,
+) -> Option<Option<MarkRow>> {
     let path = data_dir.join(mark::FILE);
     let read = || -> Result<_, StoreError> {
         if engine.file_len(&path)?.is_none() {
@@ -137,7 +148,9 @@ fn check_mark(engine: &dyn Engine, data_dir: &Path, report: &mut CheckReport) ->
         let of = format!("it says that the log had come to synced group {}", found.row.generation);
         let detail = match &found.torn {
             None => of,
-            Some((slot, cause)) => format!("{of}; its slot {slot} is unreadable ({cause}), the other one counts"),
+            Some((slot, cause)) => {
+                format!("{of}; its slot {slot} is unreadable ({cause}), the other one counts")
+            }
         };
         Ok((Some(found.row), Verdict::Sound, detail))
     };
@@ -161,7 +174,9 @@ fn check_log<E: LogEntry>(
         };
         match marked {
             Some(Some(row)) => row.check(&standing)?,
-            Some(None) if !standing.is_empty() => return Err(mark::missing(&data_dir.join(mark::FILE))),
+            Some(None) if !standing.is_empty() => {
+                return Err(mark::missing(&data_dir.join(mark::FILE)));
+            }
             // A mark that is corrupt has been said to be.
             Some(None) | None => {}
         }
@@ -178,13 +193,18 @@ fn check_log<E: LogEntry>(
 }
 
 /// The last entry that the state has applied; `None` if it cannot be read.
-fn check_state(engine: &dyn Engine, data_dir: &Path, report: &mut CheckReport) -> Result<Option<u64>, StoreError> {
+fn check_state(
+    engine: &dyn Engine,
+    data_dir: &Path,
+    report: &mut CheckReport,
+) -> Result<Option<u64>, StoreError> {
     let dir = data_dir.join(STATE);
     let number = match tables::current(engine, &dir) {
         Ok(number) => number,
         Err(error) => return Ok(report.take::<u64>("the state", Err(error))),
     };
-    let dirs: Vec<String> = engine.list(&dir)?.into_iter().filter(|name| name.starts_with(tables::DIR)).collect();
+    let dirs: Vec<String> =
+        engine.list(&dir)?.into_iter().filter(|name| name.starts_with(tables::DIR)).collect();
     let live = number.map(tables::dir_name);
     let read = || -> Result<_, StoreError> {
         let Some(live) = &live else {
@@ -203,17 +223,29 @@ fn check_state(engine: &dyn Engine, data_dir: &Path, report: &mut CheckReport) -
         // The index first: rows of a newer level are not judged.
         let index = Index::load(&kv)?;
         let rows = tables::verify(kv.as_ref())?;
-        Ok((index.applied, Verdict::Sound, format!("{rows} rows in {live}, applied up to entry {}", index.applied)))
+        Ok((
+            index.applied,
+            Verdict::Sound,
+            format!("{rows} rows in {live}, applied up to entry {}", index.applied),
+        ))
     };
     let applied = report.take("the state", read());
     for subdir in dirs.iter().filter(|dir| live.as_ref() != Some(*dir)) {
-        report.add(format!("the state's directory {subdir}"), Verdict::Unfinished, "an interrupted install has left it");
+        report.add(
+            format!("the state's directory {subdir}"),
+            Verdict::Unfinished,
+            "an interrupted install has left it",
+        );
     }
     Ok(applied)
 }
 
 /// The last entry in the newest sound snapshot; 0 without one.
-fn check_snapshots(engine: &dyn Engine, data_dir: &Path, report: &mut CheckReport) -> Result<u64, StoreError> {
+fn check_snapshots(
+    engine: &dyn Engine,
+    data_dir: &Path,
+    report: &mut CheckReport,
+) -> Result<u64, StoreError> {
     let dir = data_dir.join(SNAPSHOTS);
     let mut newest = 0;
     let mut whole = Vec::new();
@@ -222,7 +254,10 @@ fn check_snapshots(engine: &dyn Engine, data_dir: &Path, report: &mut CheckRepor
         let verified = snapshot::verify(engine, &dir, id, read).map(|manifest| {
             let files = manifest.files.len();
             let bytes = manifest.bytes();
-            let detail = format!("{files} files with {bytes} bytes, applied up to entry {}", manifest.applied);
+            let detail = format!(
+                "{files} files with {bytes} bytes, applied up to entry {}",
+                manifest.applied
+            );
             (manifest.applied, Verdict::Sound, detail)
         });
         if let Some(applied) = report.take(&format!("the snapshot {id}"), verified) {
@@ -231,8 +266,14 @@ fn check_snapshots(engine: &dyn Engine, data_dir: &Path, report: &mut CheckRepor
         whole.push(id);
     }
     for name in &names {
-        if !whole.iter().any(|id| name.strip_prefix(*id).is_some_and(|rest| rest.is_empty() || rest == ".manifest")) {
-            report.add(format!("the snapshots' {name}"), Verdict::Unfinished, "it never became a snapshot");
+        if !whole.iter().any(|id| {
+            name.strip_prefix(*id).is_some_and(|rest| rest.is_empty() || rest == ".manifest")
+        }) {
+            report.add(
+                format!("the snapshots' {name}"),
+                Verdict::Unfinished,
+                "it never became a snapshot",
+            );
         }
     }
     Ok(newest)

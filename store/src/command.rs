@@ -1,11 +1,14 @@
-//! Every change of the truth, on one page. A new command is one variant here and one file in [`crate::machine`].
+//! Every change of the truth, on one page. A new command is one variant here and one file in
+//! [`crate::machine`].
 //!
-//! A [`Proposal`] is what goes into the replicated log. Its encoding is `{version, kind, body}` with named fields; variants
-//! are known by name, so they are never renamed, and fields are only added, with a default.
+//! A [`Proposal`] is what goes into the replicated log. Its encoding is `{version, kind, body}`
+//! with named fields; variants are known by name, so they are never renamed, and fields are only
+//! added, with a default.
 
 use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Grant, TokenId};
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders};
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
@@ -14,16 +17,17 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::settings::Settings;
-use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value};
+use saltern_wire::{
+    ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
+};
 use serde::{Deserialize, Serialize};
 
 /// One entry of the replicated log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Names the write: applying a second proposal of the same name answers what the first one did. `None` for commands
-    /// that are harmless to repeat by themselves (returns, acceptance, ticks).
+    /// Names the write: applying a second proposal of the same name answers what the first one did.
+    /// `None` for commands that are harmless to repeat by themselves (returns, acceptance, ticks).
     #[serde(default)]
     pub request: Option<RequestId>,
     /// The master that took it.
@@ -58,8 +62,8 @@ pub enum Command {
     Master(MasterCommand),
     /// Replicated settings.
     Settings(SettingsCommand),
-    /// Raises the cluster's feature level: every voter runs a build that knows it. One that is reached already changes nothing; a
-    /// replica whose build does not know it stops.
+    /// Raises the cluster's feature level: every voter runs a build that knows it. One that is
+    /// reached already changes nothing; a replica whose build does not know it stops.
     Level {
         /// The level from here on.
         level: u32,
@@ -79,19 +83,21 @@ pub enum Command {
 /// Minion keys.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum KeyCommand {
-    /// A minion showed a key that the truth does not hold. Becomes pending, or denied if the id belongs to another key, or
-    /// accepted if the setting `auto_accept` says so. Repeating it changes nothing.
+    /// A minion showed a key that the truth does not hold. Becomes pending, or denied if the id
+    /// belongs to another key, or accepted if the setting `auto_accept` says so. Repeating it
+    /// changes nothing.
     Submit {
         /// Whose it says it is.
         minion: MinionId,
         /// The key.
         public_key: PublicKey,
-        /// The address that it came from, or the /64 network of an IPv6 one: pending keys are limited for each. Absent if the master
-        /// does not know.
+        /// The address that it came from, or the /64 network of an IPv6 one: pending keys are
+        /// limited for each. Absent if the master does not know.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         source: Option<String>,
     },
-    /// Two agents worked under an accepted key at one time. Repeating it changes nothing; the next decision on the key ends it.
+    /// Two agents worked under an accepted key at one time. Repeating it changes nothing; the next
+    /// decision on the key ends it.
     Cloned {
         /// Whose key.
         minion: MinionId,
@@ -100,7 +106,8 @@ pub enum KeyCommand {
     },
     /// Enrolment tokens and `autosign_grains`.
     Enrolment(saltern_wire::enrolment::EnrolmentCommand),
-    /// Accepts exactly these keys. A key that is no longer there, or is another one by now, is skipped.
+    /// Accepts exactly these keys. A key that is no longer there, or is another one by now, is
+    /// skipped.
     Accept {
         /// Which keys.
         keys: Vec<(MinionId, Fingerprint)>,
@@ -142,10 +149,11 @@ pub enum MinionCommand {
 /// Jobs and returns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum JobCommand {
-    /// Opens a job. Targets that are not accepted at this point of the log are dropped from those expected to answer; none
-    /// left is a refusal.
+    /// Opens a job. Targets that are not accepted at this point of the log are dropped from those
+    /// expected to answer; none left is a refusal.
     Open {
-        /// The job, signed by the master that took it. Apply reads it with `peek`: the proposing master checked it.
+        /// The job, signed by the master that took it. Apply reads it with `peek`: the proposing
+        /// master checked it.
         job: Signed<Job>,
     },
     /// Minions that have the job on their disk.
@@ -158,14 +166,16 @@ pub enum JobCommand {
         /// Which minion returned what.
         returns: Vec<(Ordinal, ReturnPart)>,
     },
-    /// Both in one entry: first the acceptances, then the returns. Replied as [`JobCommand::Record`] is.
+    /// Both in one entry: first the acceptances, then the returns. Replied as
+    /// [`JobCommand::Record`] is.
     Deliver {
         /// Which minion accepted which job.
         accepted: Vec<(JobId, Ordinal)>,
         /// Which minion returned what.
         returns: Vec<(Ordinal, ReturnPart)>,
     },
-    /// Opens a job that goes to so many of its minions at a time. Otherwise as `Open`. Whose turn it is, apply decides.
+    /// Opens a job that goes to so many of its minions at a time. Otherwise as `Open`. Whose turn
+    /// it is, apply decides.
     #[serde(rename = "Roll")]
     OpenBatch {
         /// The job, signed by the master that took it. Its time to live is that of the whole round.
@@ -183,8 +193,8 @@ pub enum JobCommand {
         /// Which operator.
         by: String,
     },
-    /// Ends an open job for the minions that have not accepted it. The others go on: only a minion can stop what it runs.
-    /// Repeating it changes nothing.
+    /// Ends an open job for the minions that have not accepted it. The others go on: only a minion
+    /// can stop what it runs. Repeating it changes nothing.
     End {
         /// Which job.
         jid: JobId,
@@ -196,15 +206,17 @@ pub enum JobCommand {
 /// Mine data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MineCommand {
-    /// Reports of one minion. Each is taken only if its stamp is above the held one of that function.
+    /// Reports of one minion. Each is taken only if its stamp is above the held one of that
+    /// function.
     Report {
         /// Which minion.
         minion: Ordinal,
         /// The reports.
         reports: Vec<MineReport>,
     },
-    /// Minions reported again what the truth holds: only the stamp rises, so that an older value that is still on its way
-    /// never takes the newer one's place. Taken only where the truth still holds what the proposing master saw.
+    /// Minions reported again what the truth holds: only the stamp rises, so that an older value
+    /// that is still on its way never takes the newer one's place. Taken only where the truth still
+    /// holds what the proposing master saw.
     Affirm {
         /// Of one or many minions.
         affirmed: Vec<MineAffirmation>,
@@ -257,8 +269,9 @@ pub enum MasterCommand {
         /// How many masters may use it.
         uses: u32,
     },
-    /// Uses a join token and gives out a master id. The same public key asking again gets the same id without a use.
-    /// Refused: an unknown, used up or expired token; a name that another key holds.
+    /// Uses a join token and gives out a master id. The same public key asking again gets the same
+    /// id without a use. Refused: an unknown, used up or expired token; a name that another key
+    /// holds.
     Join {
         /// BLAKE3 of the secret's text.
         #[serde(with = "serde_bytes")]
@@ -268,24 +281,26 @@ pub enum MasterCommand {
         /// The joiner's key.
         public_key: PublicKey,
     },
-    /// Decides on a new master list. A majority of the masters signs nothing but what stands here, and the signed one follows with
-    /// [`MasterCommand::MasterList`]. Refused unless its version is exactly one above the held one of its generation, or if another
-    /// one waits to be signed: the master that lost the race builds it anew.
+    /// Decides on a new master list. A majority of the masters signs nothing but what stands here,
+    /// and the signed one follows with [`MasterCommand::MasterList`]. Refused unless its version is
+    /// exactly one above the held one of its generation, or if another one waits to be signed: the
+    /// master that lost the race builds it anew.
     Plan {
         /// The new master list.
         #[serde(rename = "directory")]
         master_list: MasterList,
     },
-    /// Puts a new master list in place, signed with the CA's key. Refused unless its version is exactly one above the held one
-    /// of its generation.
+    /// Puts a new master list in place, signed with the CA's key. Refused unless its version is
+    /// exactly one above the held one of its generation.
     #[serde(rename = "Directory")]
     MasterList {
         /// The new master list.
         #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
     },
-    /// Gives out a fresh id for a master of the master list that lost its data and proved who it was. The same key asking
-    /// again gets the same id. Refused: a master that is not in the master list; a name or key that another one holds.
+    /// Gives out a fresh id for a master of the master list that lost its data and proved who it
+    /// was. The same key asking again gets the same id. Refused: a master that is not in the master
+    /// list; a name or key that another one holds.
     Rejoin {
         /// The id that it had.
         gone: MasterId,
@@ -294,9 +309,10 @@ pub enum MasterCommand {
         /// Its fresh key.
         public_key: PublicKey,
     },
-    /// A master carries the truth on alone, after a restore or a recovery: raises the generation, which fences every other
-    /// master. Open jobs are cancelled, join tokens and all other masters are forgotten; keys, minions, jobs, returns and
-    /// mine values stay. Written into the log by that master itself, beside the membership that makes it the only voter.
+    /// A master carries the truth on alone, after a restore or a recovery: raises the generation,
+    /// which fences every other master. Open jobs are cancelled, join tokens and all other masters
+    /// are forgotten; keys, minions, jobs, returns and mine values stay. Written into the log by
+    /// that master itself, beside the membership that makes it the only voter.
     #[serde(rename = "Refound")]
     ForceNewCluster {
         /// The cluster's name from now on: the same after a recovery, a fresh one after a restore.
@@ -306,12 +322,14 @@ pub enum MasterCommand {
         /// What the state secret of this master opens, and no other one.
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
-        /// The CA's public key, if it is another one: of a truth that was restored for practice, which no minion follows.
+        /// The CA's public key, if it is another one: of a truth that was restored for practice,
+        /// which no minion follows.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ca: Option<PublicKey>,
         /// The feature level that it brings: that of the build that wrote it.
         level: u32,
-        /// The master list with that master alone, of a higher generation. Names the clusters that it succeeds.
+        /// The master list with that master alone, of a higher generation. Names the clusters that
+        /// it succeeds.
         #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
     },
@@ -329,19 +347,23 @@ pub enum SettingsCommand {
     },
 }
 
-/// The state secret and the shares of the CA's key. They never are in the log, only what they seal and their public halves.
+/// The state secret and the shares of the CA's key. They never are in the log, only what they seal
+/// and their public halves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretCommand {
-    /// Asks for a new secret in the place of number `epoch`. Changes nothing if that one has been followed already.
+    /// Asks for a new secret in the place of number `epoch`. Changes nothing if that one has been
+    /// followed already.
     Want {
         /// The number of the secret that is to go.
         epoch: u64,
     },
-    /// Commits the cluster to the next secret, in the place of one that was drawn before. Masters keep no other secret.
-    /// Refused unless that secret is wanted, and a master of the current master list signed for it.
+    /// Commits the cluster to the next secret, in the place of one that was drawn before. Masters
+    /// keep no other secret. Refused unless that secret is wanted, and a master of the current
+    /// master list signed for it.
     Draw(crate::secret::DrawnSecret),
-    /// Puts the secret of the last `Draw` in force, once a majority of the voters holds it on disk. Join tokens that were not used
-    /// yet end. Refused for any other secret, and if a master was removed since the `Draw`.
+    /// Puts the secret of the last `Draw` in force, once a majority of the voters holds it on disk.
+    /// Join tokens that were not used yet end. Refused for any other secret, and if a master was
+    /// removed since the `Draw`.
     Rotate {
         /// The number of the new secret.
         epoch: u64,
@@ -349,25 +371,28 @@ pub enum SecretCommand {
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
     },
-    /// The CA's key is to be held by these masters from now on, a majority of which signs. Replaces a sharing that is under way.
-    /// Refused: dealers that do not make up the key, holders that are no masters, fewer holders than the master list calls for,
-    /// commitments that do not fit the dealers' shares.
+    /// The CA's key is to be held by these masters from now on, a majority of which signs. Replaces
+    /// a sharing that is under way. Refused: dealers that do not make up the key, holders that are
+    /// no masters, fewer holders than the master list calls for, commitments that do not fit the
+    /// dealers' shares.
     Share {
         /// Holders whose shares make up the key, as many as have to sign together.
         dealers: Vec<MasterId>,
         /// Who is to hold shares.
         holders: Vec<MasterId>,
-        /// The number for which the dealers made their commitments. Refused unless it is the next one.
+        /// The number for which the dealers made their commitments. Refused unless it is the next
+        /// one.
         #[serde(default)]
         number: u64,
         /// One commitment for each dealer, in their order.
         #[serde(default)]
         commitments: Vec<DealerCommitment>,
     },
-    /// Records that a holder of the CA's key dealt wrongly, so that operators see it and leaders prefer other dealers.
+    /// Records that a holder of the CA's key dealt wrongly, so that operators see it and leaders
+    /// prefer other dealers.
     Accuse(Accusation),
-    /// Puts the sharing that is under way in force: so many of its holders as have to sign together have their shares on disk.
-    /// Refused if these are not shares of the CA's key.
+    /// Puts the sharing that is under way in force: so many of its holders as have to sign together
+    /// have their shares on disk. Refused if these are not shares of the CA's key.
     Shared {
         /// Who holds shares now.
         holders: Holders,
@@ -390,7 +415,8 @@ pub enum AccessCommand {
         /// How long it is good for, in milliseconds.
         ttl_ms: u64,
     },
-    /// Ends a token at once, and the jobs that were opened under it for minions that have not accepted them. Refused if there is none.
+    /// Ends a token at once, and the jobs that were opened under it for minions that have not
+    /// accepted them. Refused if there is none.
     Revoke {
         /// Which token.
         id: TokenId,
@@ -405,10 +431,12 @@ pub enum AccessCommand {
     },
 }
 
-/// What an operator did, or tried to do, without a command. Operators' commands are audited automatically.
+/// What an operator did, or tried to do, without a command. Operators' commands are audited
+/// automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditCommand {
-    /// Puts one entry into the audit log; the proposal's actor is who did it. Without one, nothing is noted.
+    /// Puts one entry into the audit log; the proposal's actor is who did it. Without one, nothing
+    /// is noted.
     Note {
         /// What, e.g. `snapshot.save` or `drill.run`.
         action: String,
@@ -476,13 +504,14 @@ pub enum CommandError {
     Denied(String),
     /// The caller has used the request id for a different request.
     #[error(
-        "this request id was already used for a different request, so nothing was done: repeat that request unchanged, or use a new id"
+        "this request id was already used for a different request, so nothing was done: \
+         repeat that request unchanged, or use a new id"
     )]
     RequestIdReused,
 }
 
-/// What a command did that subscribers may want to know. Effects are hints: tables are facts, a lost effect is repaired by a
-/// sweep and a repeated one is harmless.
+/// What a command did that subscribers may want to know. Effects are hints: tables are facts, a
+/// lost effect is repaired by a sweep and a repeated one is harmless.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     /// A key was submitted, decided or deleted.
@@ -525,7 +554,8 @@ pub enum Effect {
         /// Whose turn it is.
         ordinals: RoaringBitmap,
     },
-    /// An operator paused, resumed or ended a job, or it ended at a minion that failed, or paused at one that was lost.
+    /// An operator paused, resumed or ended a job, or it ended at a minion that failed, or paused
+    /// at one that was lost.
     JobStands {
         /// Which job.
         jid: JobId,
@@ -570,8 +600,8 @@ pub enum Effect {
         /// Its revision now; `None` if it was removed.
         commit: Option<ObjectId>,
     },
-    /// A snapshot took the place of all tables: anything may have changed, and no other effect says what. A subscriber to
-    /// effects reads the tables anew.
+    /// A snapshot took the place of all tables: anything may have changed, and no other effect says
+    /// what. A subscriber to effects reads the tables anew.
     Replaced,
 }
 

@@ -1,5 +1,6 @@
-//! Why the store could not do its work. None of these is a refusal of a command (that is [`crate::command::CommandError`], a value
-//! of the truth): each one concerns this machine only, and most of them mean that this master has to stop.
+//! Why the store could not do its work. None of these is a refusal of a command (that is
+//! [`crate::command::CommandError`], a value of the truth): each one concerns this machine only,
+//! and most of them mean that this master has to stop.
 
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::codec::CodecError;
@@ -27,7 +28,8 @@ pub enum StoreError {
         /// Which directory.
         path: PathBuf,
     },
-    /// Stored bytes are not what was written. Nothing of this copy may be served, voted on or replicated.
+    /// Stored bytes are not what was written. Nothing of this copy may be served, voted on or
+    /// replicated.
     #[error("{what} is corrupt: {cause}")]
     Corrupt {
         /// What was read, with its index or key.
@@ -112,7 +114,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Whether a failure is that of a full disk. The engine and Raft hand the system's error on as text only.
+    /// Whether a failure is that of a full disk. The engine and Raft hand the system's error on as
+    /// text only.
     pub fn says_full(cause: &str) -> bool {
         cause.contains("No space left on device") || cause.contains("Disk quota exceeded")
     }
@@ -144,8 +147,8 @@ impl StoreError {
         Self::engine(doing, path, source.to_string())
     }
 
-    /// A failure that an engine or the system put into words. What an operator can put right has a variant of its own; the
-    /// words are those of the C library, which both use.
+    /// A failure that an engine or the system put into words. What an operator can put right has a
+    /// variant of its own; the words are those of the C library, which both use.
     pub(crate) fn engine(doing: &'static str, path: &Path, cause: String) -> Self {
         let path = path.to_path_buf();
         let says = |words: [&str; 2]| words.iter().any(|words| cause.contains(words));
@@ -163,7 +166,10 @@ impl StoreError {
     /// Whether the disk refused a write, which no other copy of the data is to blame for.
     pub(crate) fn is_of_the_disk(&self) -> bool {
         match self {
-            Self::Full { .. } | Self::ReadOnly { .. } | Self::Descriptors { .. } | Self::Engine { .. } => true,
+            Self::Full { .. }
+            | Self::ReadOnly { .. }
+            | Self::Descriptors { .. }
+            | Self::Engine { .. } => true,
             Self::Directory { .. }
             | Self::Locked { .. }
             | Self::Corrupt { .. }
@@ -176,16 +182,21 @@ impl StoreError {
 
     /// What is wrong, without what to do about it: for a list of many findings.
     pub(crate) fn finding(&self) -> String {
-        if let Self::Corrupt { what, cause } = self { format!("{what}: {cause}") } else { self.to_string() }
+        if let Self::Corrupt { what, cause } = self {
+            format!("{what}: {cause}")
+        } else {
+            self.to_string()
+        }
     }
 
     /// What stands in a record of `what` that does not decode: of a newer build, or corrupt.
     pub(crate) fn undecoded(what: impl Into<String>, error: &CodecError) -> Self {
         match error {
             CodecError::Newer { found, known } => Newer::format(what, *found, *known).into(),
-            CodecError::Short | CodecError::Kind { .. } | CodecError::Body { .. } | CodecError::Large { .. } => {
-                Self::corrupt(what, error)
-            }
+            CodecError::Short
+            | CodecError::Kind { .. }
+            | CodecError::Body { .. }
+            | CodecError::Large { .. } => Self::corrupt(what, error),
         }
     }
 
@@ -217,9 +228,15 @@ mod tests {
     #[test]
     fn what_an_operator_can_put_right_is_named_with_what_to_do() {
         for (cause, says) in [
-            ("IO error: No space left on device: While appending to file: /d/000004.log", "the disk is full"),
+            (
+                "IO error: No space left on device: While appending to file: /d/000004.log",
+                "the disk is full",
+            ),
             ("Disk quota exceeded (os error 122)", "raise the quota"),
-            ("IO error: Read-only file system: While open a file for appending", "make it writable"),
+            (
+                "IO error: Read-only file system: While open a file for appending",
+                "make it writable",
+            ),
             ("IO error: Too many open files: While open a file for random read", "LimitNOFILE"),
             ("IO error: Input/output error", "storage failed while writing"),
         ] {
@@ -230,7 +247,8 @@ mod tests {
 
     #[test]
     fn a_device_without_room_is_full() {
-        let refused = RocksEngine.append_file(Path::new("/dev/full"), b"x").expect_err("it takes nothing");
+        let refused =
+            RocksEngine.append_file(Path::new("/dev/full"), b"x").expect_err("it takes nothing");
         assert!(matches!(refused, StoreError::Full { .. }), "{refused}");
     }
 }

@@ -1,4 +1,5 @@
-//! How single records are protected on the disk: `version 1 · CRC32C 4 · body`. The checksum covers the version and the body.
+//! How single records are protected on the disk: `version 1 · CRC32C 4 · body`. The checksum covers
+//! the version and the body.
 
 use crate::error::StoreError;
 use saltern_wire::level::Newer;
@@ -73,7 +74,10 @@ mod tests {
         assert!(text.contains("log entry 7") && text.contains("format version 2"), "{text}");
         let mut bent = newer;
         bent[6] ^= 1;
-        assert!(matches!(open_of("log entry 7", &bent), Err(StoreError::Corrupt { .. })), "a bit is flipped as well");
+        assert!(
+            matches!(open_of("log entry 7", &bent), Err(StoreError::Corrupt { .. })),
+            "a bit is flipped as well"
+        );
     }
 
     #[test]

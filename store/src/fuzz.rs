@@ -1,7 +1,8 @@
 //! Fuzz targets of everything that the store reads back from a disk or takes from another master.
 //!
-//! A checksum refuses nearly every mutation, so that each target is also given its input with a checksum that fits: what
-//! stands behind it has to be safe by itself. What is accepted means the same after it was written and read once more.
+//! A checksum refuses nearly every mutation, so that each target is also given its input with a
+//! checksum that fits: what stands behind it has to be safe by itself. What is accepted means the
+//! same after it was written and read once more.
 
 use crate::command::Proposal;
 use crate::kv::memory::MemoryEngine;
@@ -47,7 +48,15 @@ fn fuzz_frame() {
 
 #[test]
 fn fuzz_log_record() {
-    let names = ["job_open", "job_record", "key_accept", "master_found", "minion_facts", "mine_report", "settings_set"];
+    let names = [
+        "job_open",
+        "job_record",
+        "key_accept",
+        "master_found",
+        "minion_facts",
+        "mine_report",
+        "settings_set",
+    ];
     for name in names {
         saltern_wire::keep!("log_record", name, fixture(&format!("proposal-1-{name}.bin")));
     }
@@ -87,7 +96,8 @@ fn fuzz_state_row() {
         }
         // Every row of the fixture is one that a check takes.
         let checked = kv.verify(found, &mut |key, row| {
-            table::check(found, key, row).unwrap_or_else(|error| panic!("{}: {error}", found.name()));
+            table::check(found, key, row)
+                .unwrap_or_else(|error| panic!("{}: {error}", found.name()));
             ControlFlow::Continue(())
         });
         checked.expect("in memory");
@@ -113,7 +123,8 @@ fn fuzz_durable_mark() {
         let mut file = record.to_vec();
         file.resize(mark::BYTES, 0);
         assert!(mark::read(Path::new("mark"), &file).is_err());
-        // In a slot with a length and a checksum that fit, and in one whose length is what the first two bytes say.
+        // In a slot with a length and a checksum that fit, and in one whose length is what the
+        // first two bytes say.
         let sealed = |mut body: Vec<u8>| {
             body.resize(SLOT_BYTES - 5, 0);
             MarkRow::open(&frame::seal(&body))
@@ -133,9 +144,15 @@ fn fuzz_durable_mark() {
 #[test]
 fn fuzz_snapshot_manifest() {
     let file = |name: &str| FileEntry { name: name.into(), len: 4096, digest: [7; 32] };
-    let at = |applied, membership| Position { applied, position: Some(vec![1; 30]), membership, chain: None };
+    let at = |applied, membership| Position {
+        applied,
+        position: Some(vec![1; 30]),
+        membership,
+        chain: None,
+    };
     let one = Manifest::new(at(42, None), vec![file("000017.sst")]);
-    let files = vec![file("CURRENT"), file("MANIFEST-000005"), file("000017.sst"), file("OPTIONS-000009")];
+    let files =
+        vec![file("CURRENT"), file("MANIFEST-000005"), file("000017.sst"), file("OPTIONS-000009")];
     let four = Manifest::new(at(9000, Some(vec![2; 90])), files);
     saltern_wire::keep!("snapshot_manifest", "one", saltern_wire::encode(&one));
     saltern_wire::keep!("snapshot_manifest", "four", saltern_wire::encode(&four));
@@ -143,8 +160,12 @@ fn fuzz_snapshot_manifest() {
         drop(Manifest::decode(body));
         // A peer that sends a manifest can give it any checksum and any id.
         if let Ok(claimed) = saltern_wire::decode::<Manifest>(body) {
-            let standing =
-                Position { applied: claimed.applied, position: None, membership: None, chain: claimed.chain };
+            let standing = Position {
+                applied: claimed.applied,
+                position: None,
+                membership: None,
+                chain: claimed.chain,
+            };
             drop(Manifest::decode(&Manifest::new(standing, claimed.files).encode()));
         }
         let Ok(manifest) = Manifest::decode(&frame::seal(body)) else { return false };

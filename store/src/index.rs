@@ -1,5 +1,6 @@
-//! What apply and the views need at every step, in memory: counters, keys, names, open jobs. Everything here is also on the
-//! disk and is rebuilt from it when the state is opened; the disk is the truth.
+//! What apply and the views need at every step, in memory: counters, keys, names, open jobs.
+//! Everything here is also on the disk and is rebuilt from it when the state is opened; the disk is
+//! the truth.
 
 use crate::error::StoreError;
 use crate::kv::Kv;
@@ -14,12 +15,12 @@ use crate::table::{audit, job, key, minion, returns};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
 use saltern_wire::audit::AuditHead;
+use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus};
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::MasterList;
-use saltern_wire::batch::{EndReason, BatchPolicy, JobStatus};
 use saltern_wire::settings::Settings;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use std::collections::BTreeMap;
@@ -40,7 +41,8 @@ pub(crate) struct OpenJob {
     pub(crate) waiting: RoaringBitmap,
     /// Have accepted it and not answered.
     pub(crate) accepted: RoaringBitmap,
-    /// Those of a long answer of which pieces are missing: for all others there is nothing to look for.
+    /// Those of a long answer of which pieces are missing: for all others there is nothing to look
+    /// for.
     pub(crate) partial: RoaringBitmap,
     /// Minions with a result.
     pub(crate) returned: u32,
@@ -68,7 +70,12 @@ pub(crate) struct BatchProgress {
 
 impl BatchProgress {
     pub(crate) fn new(policy: BatchPolicy, expected: u64) -> Self {
-        Self { policy, width: policy.size.of(expected), turns: BTreeMap::new(), rests: BTreeMap::new() }
+        Self {
+            policy,
+            width: policy.size.of(expected),
+            turns: BTreeMap::new(),
+            rests: BTreeMap::new(),
+        }
     }
 
     /// Until when a minion whose turn comes at `time` may accept a job that ends at `expires`.
@@ -80,7 +87,11 @@ impl BatchProgress {
 impl OpenJob {
     /// The revisions that `job` names.
     pub(crate) fn revisions_of(job: &Job) -> Vec<ObjectId> {
-        job.revisions.iter().flat_map(|named| named.files.values().chain(named.pillar.values())).copied().collect()
+        job.revisions
+            .iter()
+            .flat_map(|named| named.files.values().chain(named.pillar.values()))
+            .copied()
+            .collect()
     }
 
     /// Whether `ordinal` owes an answer, or will when its turn comes.
@@ -88,7 +99,8 @@ impl OpenJob {
         [&self.waiting, &self.accepted, &self.held].iter().any(|whom| whom.contains(ordinal.0))
     }
 
-    /// Returns whether this is a batch in which `ordinal` has claimed its slot and not answered yet, so that it may be running the job.
+    /// Returns whether this is a batch in which `ordinal` has claimed its slot and not answered
+    /// yet, so that it may be running the job.
     pub(crate) fn has_confirmed_slot(&self, ordinal: Ordinal) -> bool {
         self.batch.is_some() && self.accepted.contains(ordinal.0)
     }
@@ -137,7 +149,8 @@ pub(crate) struct Index {
     pub(crate) names: BTreeMap<Ordinal, MinionId>,
     /// Ordinals of accepted keys.
     pub(crate) accepted: RoaringBitmap,
-    /// Changed by [`Index::put_open`] and [`Index::remove_open`], but for what happens to a job while it is open.
+    /// Changed by [`Index::put_open`] and [`Index::remove_open`], but for what happens to a job
+    /// while it is open.
     pub(crate) open: BTreeMap<JobId, OpenJob>,
     /// How many jobs are open, by the token under which they were.
     pub(crate) open_by: Shares<TokenId>,
@@ -152,7 +165,8 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// Reads everything from `kv`. Refuses a state of a level that this build does not know before it looks at any row.
+    /// Reads everything from `kv`. Refuses a state of a level that this build does not know before
+    /// it looks at any row.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
         let number = |name: &str| meta::number(kv, name);
         let count = |name: &str, first: u64| Ok::<_, StoreError>(number(name)?.unwrap_or(first));
@@ -258,7 +272,8 @@ impl Index {
 fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, StoreError> {
     let absent = || StoreError::corrupt(format!("the open job {jid}"), "it has no record");
     let row = job::get(kv, jid)?.ok_or_else(absent)?;
-    let intent = row.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
+    let intent =
+        row.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
     let holds = row.holds();
     let mut open = OpenJob {
         opened: row.opened,
@@ -272,7 +287,9 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
         held: RoaringBitmap::new(),
         stand,
         more: None,
-        batch: row.batch_policy.map(|policy| Box::new(BatchProgress::new(policy, row.expected.len()))),
+        batch: row
+            .batch_policy
+            .map(|policy| Box::new(BatchProgress::new(policy, row.expected.len()))),
         expected: row.expected,
         scope: row.scope,
     };
@@ -290,7 +307,9 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
                 open.accepted.insert(ordinal.0);
             }
             Progress::Returned | Progress::Failed | Progress::Interrupted => open.returned += 1,
-            Progress::Held => return Err(StoreError::corrupt(format!("the open job {jid}"), "a row says held")),
+            Progress::Held => {
+                return Err(StoreError::corrupt(format!("the open job {jid}"), "a row says held"));
+            }
             Progress::Expired
             | Progress::Unreachable
             | Progress::Cancelled

@@ -5,19 +5,23 @@
 //!   a slot                  version 1 · CRC32C 4 · length 2 · record · zeros        (the checksum covers all of it)
 //! ```
 //!
-//! Each synced group of the log has a number, its generation, stored with it. The mark holds the generation of a group that
-//! was synced before, with the vote and the end of the log at that point. A log that comes back with a lower generation has
-//! lost its end or is an older copy; one with the same generation must say the same. Without it, such a log would look
-//! whole: the engine takes a cut at the end for a write that was under way, and an old copy is sound in itself.
+//! Each synced group of the log has a number, its generation, stored with it. The mark holds the
+//! generation of a group that was synced before, with the vote and the end of the log at that
+//! point. A log that comes back with a lower generation has lost its end or is an older copy; one
+//! with the same generation must say the same. Without it, such a log would look whole: the engine
+//! takes a cut at the end for a write that was under way, and an old copy is sound in itself.
 //!
-//! **Invariants.** The file has both slots from the beginning and is overwritten in place: a full disk does not stop it, and
-//! no name changes. Writes change slots after each sync, so that a power loss leaves the other one whole. The file is made,
-//! durably, before the log takes its first entry: a log with content and no mark has lost it.
+//! **Invariants.** The file has both slots from the beginning and is overwritten in place: a full
+//! disk does not stop it, and no name changes. Writes change slots after each sync, so that a power
+//! loss leaves the other one whole. The file is made, durably, before the log takes its first
+//! entry: a log with content and no mark has lost it.
 //!
-//! **It does not see** a log that lost no more than the groups that were synced and not yet marked when the machine died,
-//! and a log and a mark that were set back together: only the other masters know better then (ADR 0039).
+//! **It does not see** a log that lost no more than the groups that were synced and not yet marked
+//! when the machine died, and a log and a mark that were set back together: only the other masters
+//! know better then (ADR 0039).
 //!
-//! **Caveat.** A file system that writes every block to a new place (btrfs, ZFS) needs room even to overwrite.
+//! **Caveat.** A file system that writes every block to a new place (btrfs, ZFS) needs room even to
+//! overwrite.
 
 use crate::error::StoreError;
 use crate::frame;
@@ -37,7 +41,8 @@ const SLOTS: usize = 2;
 pub(crate) const BYTES: usize = SLOT_BYTES * SLOTS;
 /// Bytes before the record: what [`frame::seal`] adds, and the record's length.
 const HEADER_BYTES: usize = 5 + 2;
-/// Longest vote or committed position, in bytes: Raft's have some 50. Both fit a slot with all the rest.
+/// Longest vote or committed position, in bytes: Raft's have some 50. Both fit a slot with all the
+/// rest.
 pub(crate) const VALUE_BYTES_MAX: usize = 1024;
 
 /// How far the log had come.
@@ -52,7 +57,8 @@ pub(crate) struct MarkRow {
     pub(crate) last: Option<(u64, u32)>,
     /// Index of the last entry that is purged.
     pub(crate) purged: Option<u64>,
-    /// The committed position, as the caller encoded it. Not compared: the log's own may be older or newer.
+    /// The committed position, as the caller encoded it. Not compared: the log's own may be older
+    /// or newer.
     #[serde(with = "serde_bytes")]
     pub(crate) committed: Option<Vec<u8>>,
 }
@@ -72,8 +78,8 @@ impl MarkRow {
         let corrupt = |cause: String| Err(StoreError::corrupt("the log", cause));
         if log.generation < self.generation {
             return corrupt(format!(
-                "it stands at its synced group {}, the durable mark says that group {} was on the disk: \
-                 it has lost its end or is an older copy",
+                "it stands at its synced group {}, the durable mark says that group {} was on the \
+                 disk: it has lost its end or is an older copy",
                 log.generation, self.generation
             ));
         }
@@ -86,7 +92,9 @@ impl MarkRow {
             ("beginning", log.purged == self.purged),
         ] {
             if !same {
-                return corrupt(format!("its {what} is not the one that the durable mark holds for the same group"));
+                return corrupt(format!(
+                    "its {what} is not the one that the durable mark holds for the same group"
+                ));
             }
         }
         Ok(())
@@ -94,8 +102,12 @@ impl MarkRow {
 
     pub(crate) fn seal(&self) -> Result<Vec<u8>, String> {
         let record = saltern_wire::encode(self);
-        let len = u16::try_from(record.len()).ok().filter(|len| usize::from(*len) <= SLOT_BYTES - HEADER_BYTES);
-        let len = len.ok_or_else(|| format!("its record has {} bytes, more than a slot takes", record.len()))?;
+        let len = u16::try_from(record.len())
+            .ok()
+            .filter(|len| usize::from(*len) <= SLOT_BYTES - HEADER_BYTES);
+        let len = len.ok_or_else(|| {
+            format!("its record has {} bytes, more than a slot takes", record.len())
+        })?;
         let mut body = Vec::with_capacity(SLOT_BYTES);
         body.extend_from_slice(&len.to_be_bytes());
         body.extend_from_slice(&record);
@@ -110,7 +122,9 @@ impl MarkRow {
         }
         let body = frame::open(slot)?;
         let (len, rest) = body.split_first_chunk::<2>().ok_or("it has no length")?;
-        let record = rest.get(..usize::from(u16::from_be_bytes(*len))).ok_or("its length leads out of the slot")?;
+        let record = rest
+            .get(..usize::from(u16::from_be_bytes(*len)))
+            .ok_or("its length leads out of the slot")?;
         saltern_wire::decode(record).map_err(|error| error.to_string())
     }
 }
@@ -137,13 +151,16 @@ pub(crate) struct Found {
 
 /// Reads the bytes of a mark file.
 pub(crate) fn read(path: &Path, bytes: &[u8]) -> Result<Found, StoreError> {
-    let corrupt = |cause: String| StoreError::corrupt(format!("the durable mark {}", path.display()), cause);
+    let corrupt =
+        |cause: String| StoreError::corrupt(format!("the durable mark {}", path.display()), cause);
     if bytes.len() != BYTES {
         return Err(corrupt(format!("it has {} bytes, it must have {BYTES}", bytes.len())));
     }
     let (first, second) = bytes.split_at(SLOT_BYTES);
     match (MarkRow::open(first), MarkRow::open(second)) {
-        (Ok(a), Ok(b)) if a.generation >= b.generation => Ok(Found { row: a, torn: None, newest: 0 }),
+        (Ok(a), Ok(b)) if a.generation >= b.generation => {
+            Ok(Found { row: a, torn: None, newest: 0 })
+        }
         (Ok(_), Ok(b)) => Ok(Found { row: b, torn: None, newest: 1 }),
         (Ok(a), Err(cause)) => Ok(Found { row: a, torn: Some((1, cause)), newest: 0 }),
         (Err(cause), Ok(b)) => Ok(Found { row: b, torn: Some((0, cause)), newest: 1 }),
@@ -153,10 +170,14 @@ pub(crate) fn read(path: &Path, bytes: &[u8]) -> Result<Found, StoreError> {
 
 impl Mark {
     /// Opens the mark at `path`; `None` if there is none.
-    pub(crate) fn open(engine: &dyn Engine, path: &Path) -> Result<Option<(Self, Found)>, StoreError> {
+    pub(crate) fn open(
+        engine: &dyn Engine,
+        path: &Path,
+    ) -> Result<Option<(Self, Found)>, StoreError> {
         let Some(file) = engine.open_fixed(path)? else { return Ok(None) };
         let found = read(path, &file.read()?)?;
-        // The newest slot may be in the page cache only, and the other one is about to be overwritten.
+        // The newest slot may be in the page cache only, and the other one is about to be
+        // overwritten.
         file.sync()?;
         if let Some((slot, cause)) = &found.torn {
             tracing::warn!(path = %path.display(), slot, cause, "a slot of the durable mark is unreadable");
@@ -174,7 +195,8 @@ impl Mark {
         }
     }
 
-    /// Puts `row` into the older slot. It outlives the process at once, and a power loss after [`Mark::sync`].
+    /// Puts `row` into the older slot. It outlives the process at once, and a power loss after
+    /// [`Mark::sync`].
     pub(crate) fn write(&mut self, row: &MarkRow) -> Result<(), StoreError> {
         fault_point!("mark.write.before", cause => return Err(unwritable(&self.path, cause)));
         let slot = row.seal().map_err(|cause| unwritable(&self.path, cause))?;
@@ -201,7 +223,10 @@ impl Mark {
 
 /// A log with content whose mark is not there.
 pub(crate) fn missing(path: &Path) -> StoreError {
-    StoreError::corrupt(format!("the durable mark {}", path.display()), "it is missing, and the log is not empty")
+    StoreError::corrupt(
+        format!("the durable mark {}", path.display()),
+        "it is missing, and the log is not empty",
+    )
 }
 
 fn unwritable(path: &Path, cause: String) -> StoreError {
@@ -268,7 +293,9 @@ mod tests {
     #[test]
     fn the_newest_sound_slot_counts() {
         let path = Path::new("mark");
-        let file = |a: &MarkRow, b: &MarkRow| [a.seal().expect("it fits"), b.seal().expect("it fits")].concat();
+        let file = |a: &MarkRow, b: &MarkRow| {
+            [a.seal().expect("it fits"), b.seal().expect("it fits")].concat()
+        };
         for bytes in [file(&row(3), &row(4)), file(&row(4), &row(3))] {
             let found = read(path, &bytes).expect("sound");
             assert_eq!((found.row, found.torn), (row(4), None));

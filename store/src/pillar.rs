@@ -1,6 +1,7 @@
 //! Labels and secrets: the commands that change them, and a secret as the truth holds it.
 //!
-//! **Invariants.** A value is sealed before it is proposed, so that log, snapshots and backups hold ciphertext only.
+//! **Invariants.** A value is sealed before it is proposed, so that log, snapshots and backups hold
+//! ciphertext only.
 
 use saltern_wire::MinionId;
 use saltern_wire::codec::Encoded;
@@ -18,7 +19,8 @@ pub enum PillarCommand {
         /// What changes.
         change: LabelChange,
     },
-    /// Sets a secret. Refused if the value was sealed under a state secret that is no longer in force.
+    /// Sets a secret. Refused if the value was sealed under a state secret that is no longer in
+    /// force.
     SetSecret {
         /// Its name.
         name: String,

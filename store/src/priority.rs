@@ -1,6 +1,7 @@
 //! Raises the priority of the threads that heartbeats and commits wait for.
 
-/// How nice they are: ten steps before the others, nine times their weight. It takes leave, which `LimitNICE=` of the unit gives.
+/// How nice they are: ten steps before the others, nine times their weight. It takes leave, which
+/// `LimitNICE=` of the unit gives.
 const NICE: i32 = -10;
 
 /// Has this thread go before the others of the machine. Without leave it is their equal.

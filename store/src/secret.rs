@@ -1,8 +1,9 @@
 //! The log's commitment to the next state secret.
 //!
-//! A master that draws a state secret signs the secret's check with its identity key, and the log holds both before the secret goes
-//! to any other master. The signature matters because the sender of an entry cannot be trusted: a removed master may still be the
-//! Raft leader, and can then write any master's id on an entry. It cannot sign for a master that the master list lists (ADR 53).
+//! A master that draws a state secret signs the secret's check with its identity key, and the log
+//! holds both before the secret goes to any other master. The signature matters because the sender
+//! of an entry cannot be trusted: a removed master may still be the Raft leader, and can then write
+//! any master's id on an entry. It cannot sign for a master that the master list lists (ADR 53).
 
 use saltern_wire::MasterId;
 use saltern_wire::crypto::{Identity, Signature};

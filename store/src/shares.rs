@@ -1,11 +1,13 @@
 //! A limit that many clients share: each must leave at least as many places free as it holds.
 //!
-//! One client alone gets half of the places, two that take all they can a third each, and so on: there always is one left for
-//! a new client. (In switches this is known as dynamic thresholds: Choudhury and Hahne, 1998.)
+//! One client alone gets half of the places, two that take all they can a third each, and so on:
+//! there always is one left for a new client. (In switches this is known as dynamic thresholds:
+//! Choudhury and Hahne, 1998.)
 
 use std::collections::BTreeMap;
 
-/// How many places of one limit are taken, and by whom. Places without an owner count in the sum only.
+/// How many places of one limit are taken, and by whom. Places without an owner count in the sum
+/// only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shares<K> {
     taken: u32,
@@ -33,7 +35,8 @@ impl<K: Ord + Clone> Shares<K> {
         self.taken
     }
 
-    /// Whether one of `max` places is left for `whose`. A request without an owner may take the last one, too.
+    /// Whether one of `max` places is left for `whose`. A request without an owner may take the
+    /// last one, too.
     pub(crate) fn check(&self, whose: Option<&K>, max: u32) -> Result<(), Full> {
         let free = max.saturating_sub(self.taken);
         if free == 0 {
@@ -83,7 +86,10 @@ mod tests {
         assert_eq!(fill(None), 7, "a request without an owner is not held back");
         assert_eq!(shares.check(Some(&"d"), 60), Err(Full::All));
         shares.give_back(Some(&"a"));
-        assert_eq!((shares.check(Some(&"a"), 60), shares.check(Some(&"d"), 60)), (Err(Full::Own(29)), Ok(())));
+        assert_eq!(
+            (shares.check(Some(&"a"), 60), shares.check(Some(&"d"), 60)),
+            (Err(Full::Own(29)), Ok(()))
+        );
         for _ in 0..29 {
             shares.give_back(Some(&"a"));
         }

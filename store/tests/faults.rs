@@ -14,7 +14,7 @@ use entry::{Entry, entries, entry};
 use parking_lot::{Mutex, MutexGuard};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{FlushBy, Log, Snapshots, StoreHealth, StoreError};
+use saltern_store::{FlushBy, Log, Snapshots, StoreError, StoreHealth};
 use saltern_wire::testing::fault;
 use std::path::Path;
 use std::sync::mpsc::channel;
@@ -59,7 +59,10 @@ fn a_snapshot_that_gets_no_name_leaves_the_one_before_it() {
     for bench in Bench::both() {
         fault::arm(fault::parse("snapshot.rename.before=error@2").unwrap());
         let mut world = World::new(&bench);
-        let open = || Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
+        let open = || {
+            Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
+                .unwrap()
+        };
         let snapshots = open();
         world.enrol(&["a"]);
         let first = snapshots.create(&world.state).unwrap();
@@ -68,7 +71,10 @@ fn a_snapshot_that_gets_no_name_leaves_the_one_before_it() {
         assert!(matches!(refused, StoreError::Engine { .. }), "{refused}");
         assert_eq!(snapshots.current(), Some(first.clone()), "{}", bench.name);
         assert_eq!(open().current(), Some(first), "{}", bench.name);
-        assert_eq!(open().create(&world.state).unwrap().manifest.applied, world.state.applied_index());
+        assert_eq!(
+            open().create(&world.state).unwrap().manifest.applied,
+            world.state.applied_index()
+        );
     }
 }
 
@@ -78,7 +84,9 @@ fn an_install_that_fails_leaves_the_old_state_and_can_be_repeated() {
     for bench in Bench::both() {
         fault::arm(fault::parse("snapshot.install.before=error").unwrap());
         let mut world = World::new(&bench);
-        let snapshots = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
+        let snapshots =
+            Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
+                .unwrap();
         world.enrol(&["a"]);
         let made = snapshots.create(&world.state).unwrap();
         let then = digest(&world.state);
@@ -91,14 +99,17 @@ fn an_install_that_fails_leaves_the_old_state_and_can_be_repeated() {
     }
 }
 
-/// Votes and entries are refused after a failed mark as after a failed log: the disk can no longer be trusted.
+/// Votes and entries are refused after a failed mark as after a failed log: the disk can no longer
+/// be trusted.
 #[test]
 fn a_mark_that_cannot_be_written_ends_the_log() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
         let _alone = armed("mark.write.before=error@2");
         let bench = Bench::rocks();
         let health = StoreHealth::new();
-        let log = Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, health.clone()).unwrap();
+        let log =
+            Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, health.clone())
+                .unwrap();
         append(&log, vec![entry(1)]).unwrap();
         append(&log, vec![entry(2)]).expect("a group is answered before it is marked");
         append(&log, vec![entry(3)]).expect_err("the next group is refused");
@@ -106,10 +117,15 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
         assert!(failure.contains("mark.write.before"), "{failure}");
         assert_eq!(health.cause(), None, "a write that failed is no corruption");
         let (sender, refused) = channel();
-        log.save_vote(b"vote".to_vec(), Box::new(move |result| sender.send(result.is_err()).unwrap()));
+        log.save_vote(
+            b"vote".to_vec(),
+            Box::new(move |result| sender.send(result.is_err()).unwrap()),
+        );
         assert!(refused.recv().unwrap(), "no vote");
         drop(log);
-        let reopened = Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, StoreHealth::new()).unwrap();
+        let reopened =
+            Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, StoreHealth::new())
+                .unwrap();
         let found = reopened.read(.., None).unwrap();
         assert!(found.len() >= 2, "what was acknowledged is there: {found:?}");
     }
@@ -121,15 +137,25 @@ fn a_thread_whose_write_fails_tells_every_caller_and_ends() {
         let _alone = armed(&format!("{point}=error@2"));
         let bench = Bench::rocks();
         let health = StoreHealth::new();
-        let log =
-            Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), FlushBy::Thread, health.clone()).unwrap();
+        let log = Log::<Entry>::open(
+            bench.engine.as_ref(),
+            &bench.dir("log"),
+            FlushBy::Thread,
+            health.clone(),
+        )
+        .unwrap();
         append(&log, entries(1..=3)).unwrap();
         assert!(append(&log, vec![entry(4)]).unwrap_err().contains(point));
         assert!(append(&log, vec![entry(5)]).unwrap_err().contains("restart this master"));
         assert!(health.failure().is_some_and(|failure| failure.contains(point)));
         drop(log);
-        let log =
-            Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), FlushBy::Thread, StoreHealth::new()).unwrap();
+        let log = Log::<Entry>::open(
+            bench.engine.as_ref(),
+            &bench.dir("log"),
+            FlushBy::Thread,
+            StoreHealth::new(),
+        )
+        .unwrap();
         let found = log.read(.., None).unwrap();
         assert_eq!(found[..3], entries(1..=3), "{point}");
     }

@@ -5,7 +5,8 @@
 //!                                                      └─▶ dashboard   HTML, out of the same handlers
 //! ```
 //!
-//! **It refuses** to decide what a write means: handlers check a request, propose a command, and report what was applied.
+//! **It refuses** to decide what a write means: handlers check a request, propose a command, and
+//! report what was applied.
 
 pub mod dashboard;
 pub mod http;

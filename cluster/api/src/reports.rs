@@ -1,7 +1,9 @@
-//! Drill reports on this master: files that the drill's coordinator sends to every master, so that operators can read them at any.
+//! Drill reports on this master: files that the drill's coordinator sends to every master, so that
+//! operators can read them at any.
 //!
-//! **Invariants.** A report is a JSON object under a name that begins with its date; only the newest are kept. It is no
-//! part of the truth: what counts of a drill is its line in the audit log. A report that a master missed is missing there.
+//! **Invariants.** A report is a JSON object under a name that begins with its date; only the
+//! newest are kept. It is no part of the truth: what counts of a drill is its line in the audit
+//! log. A report that a master missed is missing there.
 //!
 //! **It refuses** names that could be paths, and anything that is not a JSON object.
 
@@ -47,16 +49,26 @@ impl Reports {
 
     /// One of them.
     pub fn read(&self, name: &ReportName) -> std::io::Result<Option<Value>> {
-        let Some(bytes) = self.disk.read(&self.path(name), REPORT_BYTES_MAX)? else { return Ok(None) };
-        serde_json::from_slice(&bytes).map(Some).map_err(|error| Error::new(ErrorKind::InvalidData, error))
+        let Some(bytes) = self.disk.read(&self.path(name), REPORT_BYTES_MAX)? else {
+            return Ok(None);
+        };
+        serde_json::from_slice(&bytes)
+            .map(Some)
+            .map_err(|error| Error::new(ErrorKind::InvalidData, error))
     }
 
-    /// What each of the newest says in short, newest first. One that cannot be read is listed with its name.
+    /// What each of the newest says in short, newest first. One that cannot be read is listed with
+    /// its name.
     pub fn list(&self, count_max: usize) -> std::io::Result<Vec<ReportSummary>> {
         let short = |name: ReportName| {
             let report = self.read(&name).ok().flatten().unwrap_or_default();
             let text = |key: &str| report[key].as_str().map(str::to_owned);
-            ReportSummary { scenario: text("scenario"), verdict: text("verdict"), started: text("started"), name }
+            ReportSummary {
+                scenario: text("scenario"),
+                verdict: text("verdict"),
+                started: text("started"),
+                name,
+            }
         };
         Ok(self.names()?.into_iter().rev().take(count_max).map(short).collect())
     }
@@ -83,15 +95,24 @@ mod tests {
         let home = tempfile::tempdir().expect("a directory");
         let reports = Reports::in_dir(Arc::new(SystemDisk), home.path());
         assert_eq!(reports.list(10).expect("none"), []);
-        let name = |at: usize| format!("20261123-{at:06}-leader").parse::<ReportName>().expect("a name");
+        let name =
+            |at: usize| format!("20261123-{at:06}-leader").parse::<ReportName>().expect("a name");
         for at in 0..REPORTS_MAX + 5 {
-            reports.keep(&name(at), &json!({ "scenario": "leader", "verdict": "pass", "at": at })).expect("kept");
+            reports
+                .keep(&name(at), &json!({ "scenario": "leader", "verdict": "pass", "at": at }))
+                .expect("kept");
         }
         std::fs::write(home.path().join("drills/.hidden"), "x").expect("written");
         std::fs::write(home.path().join("drills/20261124-broken.json"), "{").expect("written");
         let list = reports.list(3).expect("read");
-        assert_eq!((list.len(), list[0].name.as_str(), &list[0].verdict), (3, "20261124-broken", &None));
-        assert_eq!((&list[1].name, list[1].verdict.as_deref()), (&name(REPORTS_MAX + 4), Some("pass")));
+        assert_eq!(
+            (list.len(), list[0].name.as_str(), &list[0].verdict),
+            (3, "20261124-broken", &None)
+        );
+        assert_eq!(
+            (&list[1].name, list[1].verdict.as_deref()),
+            (&name(REPORTS_MAX + 4), Some("pass"))
+        );
         assert_eq!(reports.read(&name(4)).expect("read"), None, "the oldest went");
         assert_eq!(reports.read(&name(5)).expect("read").expect("kept")["at"], 5);
     }

@@ -29,9 +29,14 @@ pub fn serve(
     let router = router(Arc::clone(api), crate::dashboard::router);
     let tasks = node.tasks();
     let stop = node.stopping();
-    let context = || ConnectionContext::new(router.clone(), Arc::clone(api.rejections()), stop.clone());
+    let context =
+        || ConnectionContext::new(router.clone(), Arc::clone(api.rejections()), stop.clone());
     if let Some(proxy) = &api.proxy {
-        tasks.spawn(report_violations(Arc::clone(&proxy.violations), Arc::clone(api), stop.clone()));
+        tasks.spawn(report_violations(
+            Arc::clone(&proxy.violations),
+            Arc::clone(api),
+            stop.clone(),
+        ));
     }
     let replica: Arc<dyn Replica> = Arc::new(api.consensus.clone());
     tasks.spawn(api.history.clone().listen(api.presence.clone(), replica, stop.clone()));
@@ -40,7 +45,8 @@ pub fn serve(
     Ok(())
 }
 
-/// Passes the ZMTP proxy's violations to the rejection log: which peers it refused or disconnected, and why.
+/// Passes the ZMTP proxy's violations to the rejection log: which peers it refused or disconnected,
+/// and why.
 async fn report_violations(violations: Arc<Violations>, api: Arc<Api>, stop: CancellationToken) {
     loop {
         tokio::select! {
@@ -48,8 +54,7 @@ async fn report_violations(violations: Arc<Violations>, api: Arc<Api>, stop: Can
             () = api.consensus.next_period(VIOLATIONS_EVERY) => {}
         }
         for violation in violations.take().violations {
-            let data =
-                serde_json::json!({ "port": violation.port, "reason": violation.reason, "count": violation.count });
+            let data = serde_json::json!({ "port": violation.port, "reason": violation.reason, "count": violation.count });
             api.rejections().tell("zmtp_proxy", &violation.address.to_string(), data);
         }
     }

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 /// Values are kept as text here, and are checked when the configuration is loaded.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Flags {
-    /// Configuration file; its drop-ins are the *.yaml files in the directory of the same name ending in .d
+    /// Configuration file; its drop-ins are the *.yaml files in the directory of the same name
+    /// ending in .d
     #[arg(long, short = 'c', value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
     /// Name of this master

@@ -518,8 +518,8 @@ impl Schema for MasterKeys {
         let is_cluster_setting = Settings::default().get(key).is_some();
         is_cluster_setting.then(|| {
             format!(
-                "`{key}` is a cluster setting; remove it here and run \
-                 `saltern config set {key} VALUE`"
+                "`{key}` is a cluster setting; remove it here and run `saltern config set {key} \
+                 VALUE`"
             )
         })
     }

@@ -40,7 +40,8 @@ pub struct Config {
     pub interface: IpAddr,
     /// The host under which others reach it: the interface, or the host name if that is a wildcard.
     pub advertise: String,
-    /// Where other masters reach it: the host above and the mesh's port, unless a relay or a forwarded port stands before it.
+    /// Where other masters reach it: the host above and the mesh's port, unless a relay or a
+    /// forwarded port stands before it.
     pub mesh_advertise: Address,
     /// Port of the fan-out.
     pub publish_port: u16,
@@ -66,23 +67,26 @@ pub struct Config {
     pub log_format: LogFormat,
     /// Raft's timing as this file says it: what a master begins with that knows no cluster's yet.
     pub timing: Timing,
-    /// Whether the configuration sets the timing itself. This master then keeps it, whatever the cluster's profile is.
+    /// Whether the configuration sets the timing itself. This master then keeps it, whatever the
+    /// cluster's profile is.
     pub is_own_timing: bool,
     /// Log entries between two snapshots.
     pub snapshot_entries: u64,
-    /// Log entries that stay below a snapshot, so that a master that was away for a moment needs none.
+    /// Log entries that stay below a snapshot, so that a master that was away for a moment needs
+    /// none.
     pub log_keep_entries: u64,
     /// MiB of log entries after which a snapshot is made, however few entries they are.
     pub log_compact_mib: u64,
     /// MiB of log entries that stay below a snapshot at most.
     pub log_keep_mib: u64,
-    /// What is to be kept free on the disk of the data directory, in MiB; a share of the disk if not set. See `saltern_consensus::space`.
+    /// What is to be kept free on the disk of the data directory, in MiB; a share of the disk if
+    /// not set. See `saltern_consensus::space`.
     pub disk_reserve_mib: Option<u64>,
-    /// How many minions this master is to have room for: it does not start where the system does not give it what they need. If
-    /// not set, it serves as many as it has file descriptors for.
+    /// How many minions this master is to have room for: it does not start where the system does
+    /// not give it what they need. If not set, it serves as many as it has file descriptors for.
     pub minions_max: Option<u64>,
-    /// Most connections from one address on each of the two ports for minions, loopback included; three quarters of all if not
-    /// set. See [`saltern_pubsub::zmq::ConnectionLimits`].
+    /// Most connections from one address on each of the two ports for minions, loopback included;
+    /// three quarters of all if not set. See [`saltern_pubsub::zmq::ConnectionLimits`].
     pub connections_per_address_max: Option<u64>,
     /// The TCP congestion control algorithm of its connections.
     pub tcp_congestion: Congestion,

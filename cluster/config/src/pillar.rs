@@ -17,9 +17,11 @@ pub struct PillarConfig {
     pub host_access: bool,
     /// The opposite of `pillar_safe_render_error`: minions are told every cause.
     pub tells_causes: bool,
-    /// `pillar_merge_top_files`: whether other top files than that of `base` count. Unset, those do that no token has pushed.
+    /// `pillar_merge_top_files`: whether other top files than that of `base` count. Unset, those do
+    /// that no token has pushed.
     pub merges_tops: Option<bool>,
-    /// `pillar_trust_job_pillar`: the `pillar=` of every job reaches top files, templates and external sources, as in Salt.
+    /// `pillar_trust_job_pillar`: the `pillar=` of every job reaches top files, templates and
+    /// external sources, as in Salt.
     pub trusts_job_pillar: bool,
     /// `pillar_trust_pillarenv`: `pillarenv` chooses the top file, as in Salt.
     pub trusts_pillarenv: bool,
@@ -38,7 +40,8 @@ pub struct PillarConfig {
 /// The processes in which this master parses and renders templates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct WorkerConfig {
-    /// One that calls `saltern_pillar::run_worker_if_asked`. Without it templates run in this process, as a simulation needs it.
+    /// One that calls `saltern_pillar::run_worker_if_asked`. Without it templates run in this
+    /// process, as a simulation needs it.
     #[serde(skip)]
     pub program: Option<PathBuf>,
     /// `pillar_memory_mib`: the memory of each.
@@ -60,7 +63,8 @@ pub struct BridgeConfig {
     pub enabled: bool,
     /// `master_tops`: modules with their arguments.
     pub tops: Map,
-    /// `salt_options` and `extension_modules`, which only Python sees. Each master may have its own paths and passwords.
+    /// `salt_options` and `extension_modules`, which only Python sees. Each master may have its own
+    /// paths and passwords.
     #[serde(skip)]
     pub options: Map,
     /// The Python that has stock Salt. If `None`, the bridge looks for one.
@@ -107,12 +111,14 @@ pub struct External {
     pub source: Source,
 }
 
-/// Returns the keys of the pillar from which `sources` make their paths; of a nested key, the innermost name.
+/// Returns the keys of the pillar from which `sources` make their paths; of a nested key, the
+/// innermost name.
 pub fn path_keys(sources: &[External]) -> Vec<String> {
     let mut keys = Vec::new();
     for External { source, .. } in sources {
         if let Source::Vault(VaultPath { path, .. }) = source {
-            let names = names_in(path, ['{', '}']).filter_map(|name| name.strip_suffix(']')?.rsplit('[').next());
+            let names = names_in(path, ['{', '}'])
+                .filter_map(|name| name.strip_suffix(']')?.rsplit('[').next());
             keys.extend(names.map(str::to_owned));
         }
     }
@@ -191,9 +197,13 @@ impl TryFrom<Map> for External {
         let source = match (name.as_str(), arguments) {
             ("cmd_yaml" | "cmd_json", line) => serde_json::from_value(line).map(Source::Command),
             ("http_yaml" | "http_json", http) => serde_json::from_value(http).map(Source::Http),
-            ("vault", Value::String(path)) => Ok(Source::Vault(VaultPath { path, nesting_key: None })),
+            ("vault", Value::String(path)) => {
+                Ok(Source::Vault(VaultPath { path, nesting_key: None }))
+            }
             ("vault", path) => serde_json::from_value(path).map(Source::Vault),
-            ("git", _) => return Err("ext_pillar git: list these remotes under the key `git_pillar`".into()),
+            ("git", _) => {
+                return Err("ext_pillar git: list these remotes under the key `git_pillar`".into());
+            }
             (_, arguments) => Ok(Source::Module(arguments)),
         };
         Ok(Self { source: source.map_err(|error| format!("ext_pillar {name}: {error}"))?, name })

@@ -27,20 +27,35 @@ fn nothing_at_all_is_a_configuration() {
     assert_eq!(config.advertise, "M1.Example.org");
     assert_eq!(config.endpoints().session.to_string(), "M1.Example.org:4506");
     assert_eq!(config.bind(config.publish_port).to_string(), "0.0.0.0:4505");
-    assert_eq!(config.timing, Timing { heartbeat_ms: 50, election_ms_min: 200, election_ms_max: 250 });
+    assert_eq!(
+        config.timing,
+        Timing { heartbeat_ms: 50, election_ms_min: 200, election_ms_max: 250 }
+    );
     assert_eq!(config.api_token_file, PathBuf::from("/var/lib/saltern/master/api.token"));
     assert_eq!(config.seeds, Settings::default());
 }
 
 #[test]
 fn salts_keys_mean_what_they_mean_there() {
-    let yaml = "id: m1\ninterface: 127.0.0.1\npublish_port: 5505\nret_port: 5506\nkeep_jobs_seconds: 60\n\
-                auto_accept: true\nlog_level: warning\nlog_format: json\nprofile: geo\nheartbeat_ms: 400\n\
-                connections_per_address_max: 5000\nminions_max: 9000\n";
+    let yaml = "id: m1\n\
+                interface: 127.0.0.1\n\
+                publish_port: 5505\n\
+                ret_port: 5506\n\
+                keep_jobs_seconds: 60\n\
+                auto_accept: true\n\
+                log_level: warning\n\
+                log_format: json\n\
+                profile: geo\n\
+                heartbeat_ms: 400\n\
+                connections_per_address_max: 5000\n\
+                minions_max: 9000\n";
     let config = load(yaml).expect("good");
     assert_eq!(config.endpoints().fanout.to_string(), "127.0.0.1:5505");
     assert_eq!((config.seeds.keep_jobs_seconds, config.seeds.auto_accept), (60, true));
-    assert_eq!(config.timing, Timing { heartbeat_ms: 400, election_ms_min: 1500, election_ms_max: 1900 });
+    assert_eq!(
+        config.timing,
+        Timing { heartbeat_ms: 400, election_ms_min: 1500, election_ms_max: 1900 }
+    );
     assert_eq!((config.log_level.directive(), config.log_format), ("warn", LogFormat::Json));
     assert_eq!((config.connections_per_address_max, config.minions_max), (Some(5000), Some(9000)));
 }
@@ -76,7 +91,9 @@ fn a_directory_makes_a_plan_of_backups_and_nothing_else_does() {
 
 #[test]
 fn other_masters_may_be_told_another_way() {
-    let mesh = |lines: &str| load(&format!("id: m1\nadvertise: m1.net\n{lines}")).expect("good").endpoints().mesh;
+    let mesh = |lines: &str| {
+        load(&format!("id: m1\nadvertise: m1.net\n{lines}")).expect("good").endpoints().mesh
+    };
     assert_eq!(mesh("mesh_port: 5510\n").to_string(), "m1.net:5510");
     assert_eq!(mesh("mesh_advertise: relay.net\nmesh_port: 5510\n").to_string(), "relay.net:5510");
     assert_eq!(mesh("mesh_advertise: 10.0.0.9:6510\n").to_string(), "10.0.0.9:6510");
@@ -132,17 +149,27 @@ fn contradictions_are_refused() {
 fn flags_win_over_environment_over_drop_ins_over_the_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("master.yaml");
-    fs::write(&config, "id: file\nregion: file\nzone: file\npublish_port: 1001\n").expect("written");
+    fs::write(&config, "id: file\nregion: file\nzone: file\npublish_port: 1001\n")
+        .expect("written");
     fs::create_dir(dir.path().join("master.d")).expect("made");
     fs::write(dir.path().join("master.d/20-b.yaml"), "id: b\nregion: b\n").expect("written");
-    fs::write(dir.path().join("master.d/10-a.yaml"), "id: a\nregion: a\nzone: a\n").expect("written");
+    fs::write(dir.path().join("master.d/10-a.yaml"), "id: a\nregion: a\nzone: a\n")
+        .expect("written");
     fs::write(dir.path().join("master.d/README"), "not: yaml: at all").expect("written");
-    let environment = [("SALTERN_MASTER_ID", "env"), ("SALTERN_MASTER_RET_PORT", "1002"), ("PATH", "/bin")];
+    let environment =
+        [("SALTERN_MASTER_ID", "env"), ("SALTERN_MASTER_RET_PORT", "1002"), ("PATH", "/bin")];
     let environment = environment.map(|(name, text)| (name.to_owned(), text.to_owned()));
-    let flags =
-        Flags { config: Some(config), id: Some("flag".into()), api_port: Some("1003".into()), ..Flags::default() };
+    let flags = Flags {
+        config: Some(config),
+        id: Some("flag".into()),
+        api_port: Some("1003".into()),
+        ..Flags::default()
+    };
     let config = Config::load(&flags, environment, "host").expect("good");
-    assert_eq!((config.id.as_str(), config.region.as_str(), config.zone.as_str()), ("flag", "b", "a"));
+    assert_eq!(
+        (config.id.as_str(), config.region.as_str(), config.zone.as_str()),
+        ("flag", "b", "a")
+    );
     assert_eq!((config.publish_port, config.ret_port, config.api_port), (1001, 1002, 1003));
 }
 
@@ -157,10 +184,12 @@ fn every_place_is_named_when_it_is_wrong() {
     let config = dir.path().join("master.yaml");
     fs::write(&config, "").expect("written");
     let here = Flags { config: Some(config), ..Flags::default() };
-    let variable = |name: &str, text: &str| Config::load(&here, [(name.into(), text.into())], "host");
+    let variable =
+        |name: &str, text: &str| Config::load(&here, [(name.into(), text.into())], "host");
     let error = variable("SALTERN_MASTER_PUBLSH_PORT", "1").expect_err("unknown").to_string();
     assert!(
-        error.contains("environment variable SALTERN_MASTER_PUBLSH_PORT") && error.contains("publish_port"),
+        error.contains("environment variable SALTERN_MASTER_PUBLSH_PORT")
+            && error.contains("publish_port"),
         "{error}"
     );
     let error = variable("SALTERN_MASTER_PUBLISH_PORT", "many").expect_err("no number");
@@ -190,10 +219,16 @@ fn a_remedy_repeats_the_flags_as_they_were_given() {
 
 #[test]
 fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
-    let read = parse_file::<MasterKeys>(Path::new("master.yaml"), "worker_threads: 8\nid: m1\npublisher_acl: {}\n");
+    let read = parse_file::<MasterKeys>(
+        Path::new("master.yaml"),
+        "worker_threads: 8\nid: m1\npublisher_acl: {}\n",
+    );
     let text = read.expect_err("Salt's").to_string();
-    let expect =
-        ["master.yaml:1: `worker_threads` is a key of Salt", "master.yaml:3: `publisher_acl`", "saltern token create"];
+    let expect = [
+        "master.yaml:1: `worker_threads` is a key of Salt",
+        "master.yaml:3: `publisher_acl`",
+        "saltern token create",
+    ];
     assert!(expect.iter().all(|part| text.contains(part)), "{text}");
 }
 
@@ -221,7 +256,12 @@ fn a_cluster_setting_without_a_key_is_refused_with_its_command() {
 #[test]
 fn a_heartbeat_that_the_clusters_profile_would_replace_is_refused() {
     let text = refused("id: m1\nheartbeat_ms: 50\n");
-    assert!(text.contains("election_ms_max amount to the profile lan: remove them, and set `profile: lan`"), "{text}");
+    assert!(
+        text.contains(
+            "election_ms_max amount to the profile lan: remove them, and set `profile: lan`"
+        ),
+        "{text}"
+    );
     assert!(load("id: m1\nheartbeat_ms: 60\n").expect("valid").is_own_timing);
     assert!(!load("id: m1\nprofile: lan\n").expect("valid").is_own_timing);
 }

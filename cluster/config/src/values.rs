@@ -1,4 +1,5 @@
-//! Values of the configuration that are checked when they are read, so that an error knows its line.
+//! Values of the configuration that are checked when they are read, so that an error knows its
+//! line.
 
 use saltern_wire::io::Address;
 use saltern_wire::limits::NAME_BYTES_MAX;
@@ -62,7 +63,10 @@ impl Name {
             return Ok(Self(text.into()));
         }
         let shown: String = text.chars().take(80).collect();
-        Err(format!("{shown:?} is not a name: use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', '_' and '-'"))
+        Err(format!(
+            "{shown:?} is not a name: use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', \
+             '_' and '-'"
+        ))
     }
 }
 
@@ -70,8 +74,12 @@ impl Interface {
     /// Checks `text`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let shown: String = text.chars().take(80).collect();
-        let wrong =
-            |_| format!("{shown:?} is not an IP address to listen on: write 0.0.0.0, ::, or one of this machine's");
+        let wrong = |_| {
+            format!(
+                "{shown:?} is not an IP address to listen on: write 0.0.0.0, ::, \
+                 or one of this machine's"
+            )
+        };
         text.parse().map(Self).map_err(wrong)
     }
 }
@@ -84,7 +92,9 @@ impl Host {
         }
         let address = Address::parse(text, Some(0)).map_err(|error| error.to_string())?;
         if address.port() != 0 || text.contains(':') {
-            return Err(format!("{text:?} has a port: write the host only, ports have their own keys"));
+            return Err(format!(
+                "{text:?} has a port: write the host only, ports have their own keys"
+            ));
         }
         Ok(Self(address.host().into()))
     }
@@ -99,7 +109,9 @@ impl<'de> Deserialize<'de> for Port {
         let number = i64::deserialize(deserializer)?;
         match u16::try_from(number) {
             Ok(port) if port > 0 => Ok(Self(port)),
-            Ok(_) | Err(_) => Err(serde::de::Error::custom(format!("{number} is not a port: use 1 to 65535"))),
+            Ok(_) | Err(_) => {
+                Err(serde::de::Error::custom(format!("{number} is not a port: use 1 to 65535")))
+            }
         }
     }
 }

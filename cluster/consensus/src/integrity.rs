@@ -1,4 +1,5 @@
-//! Compares this master's state with those of the others, by the hash that it has at entries which all of them have applied.
+//! Compares this master's state with those of the others, by the hash that it has at entries which
+//! all of them have applied.
 //!
 //! ```text
 //!   probe ─▶ the other's checks (entry, hash) ─▶ same entry, same hash?  yes ─▶ nothing
@@ -6,11 +7,12 @@
 //!                                                no, and there is no majority ─▶ no master stops, each logs an error
 //! ```
 //!
-//! **Invariants.** A master judges itself only. It stops only if more than half of the voters hold one and the same other hash
-//! at the same entry: the odd one out, never two of a pair. What stops is quarantined like any other data that is not what was
-//! written, and rejoins under a fresh id.
+//! **Invariants.** A master judges itself only. It stops only if more than half of the voters hold
+//! one and the same other hash at the same entry: the odd one out, never two of a pair. What stops
+//! is quarantined like any other data that is not what was written, and rejoins under a fresh id.
 //!
-//! **It refuses** to guess which of two is right, and to count a master that does not vote or does not answer.
+//! **It refuses** to guess which of two is right, and to count a master that does not vote or does
+//! not answer.
 
 use crate::handle::Consensus;
 use saltern_store::Check;
@@ -54,7 +56,8 @@ pub async fn compare_all(consensus: Consensus) {
             Finding::Odd { index, majority } => {
                 let names: Vec<String> = majority.iter().map(|master| master.to_string()).collect();
                 let cause = format!(
-                    "its hash at entry {index} differs from the one on which a majority agrees (masters {})",
+                    "its hash at entry {index} differs from the one on which a majority agrees \
+                     (masters {})",
                     names.join(", ")
                 );
                 return consensus.tables().differs(&cause);
@@ -65,8 +68,9 @@ pub async fn compare_all(consensus: Consensus) {
                 tracing::error!(
                     entry = index,
                     others = others.join(", "),
-                    "the states of masters differ and no majority tells which one is right: no master stops. Save a snapshot, \
-                     and have one of them rejoin (`saltern-master rejoin --force`) once you know which"
+                    "the states of masters differ and no majority tells which one is right: \
+                     no master stops. Save a snapshot, and have one of them rejoin \
+                     (`saltern-master rejoin --force`) once you know which"
                 );
                 consensus.note_split(index);
             }
@@ -84,9 +88,13 @@ pub fn find(
 ) -> Finding {
     let mut split = None;
     for Check { index, hash } in own.iter().rev() {
-        let at = |checks: &Vec<Check>| checks.iter().find(|check| check.index == *index).map(|check| check.hash);
+        let at = |checks: &Vec<Check>| {
+            checks.iter().find(|check| check.index == *index).map(|check| check.hash)
+        };
         let mut holders: BTreeMap<u64, Vec<MasterId>> = BTreeMap::new();
-        for (master, checks) in others.iter().filter(|(master, _)| voters.contains(master) && **master != this) {
+        for (master, checks) in
+            others.iter().filter(|(master, _)| voters.contains(master) && **master != this)
+        {
             if let Some(theirs) = at(checks).filter(|theirs| theirs != hash) {
                 holders.entry(theirs).or_default().push(*master);
             }
@@ -96,7 +104,9 @@ pub fn find(
         }
         let differing: Vec<MasterId> = holders.into_values().flatten().collect();
         // A majority on this master's side: it is the other one that stops.
-        let agreeing = others.iter().filter(|(master, checks)| voters.contains(master) && at(checks) == Some(*hash));
+        let agreeing = others
+            .iter()
+            .filter(|(master, checks)| voters.contains(master) && at(checks) == Some(*hash));
         let with = agreeing.count() + usize::from(voters.contains(&this));
         if !differing.is_empty() && with <= voters.len() / 2 && split.is_none() {
             split = Some(Finding::Split { index: *index, others: differing });
@@ -113,7 +123,8 @@ mod tests {
         all.iter().map(|(index, hash)| Check { index: *index, hash: *hash }).collect()
     }
 
-    /// What master 1 finds, if it and the others (from 2 on) hold these; the first `voters` of them vote.
+    /// What master 1 finds, if it and the others (from 2 on) hold these; the first `voters` of them
+    /// vote.
     fn finds(own: &[(u64, u64)], others: &[&[(u64, u64)]], voters: u64) -> Finding {
         let others = (2..).zip(others).map(|(id, all)| (MasterId(id), checks(all))).collect();
         find(MasterId(1), &checks(own), &others, &(1..=voters).map(MasterId).collect())
@@ -124,26 +135,63 @@ mod tests {
         let odd = Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] };
         assert_eq!(finds(&[(9, 5)], &[&[(9, 5)], &[(9, 5)]], 3), Finding::Agrees);
         assert_eq!(finds(&[(9, 6)], &[&[(9, 5)], &[(9, 5)]], 3), odd);
-        assert_eq!(finds(&[(9, 5)], &[&[(9, 5)], &[(9, 6)]], 3), Finding::Agrees, "it is the third that stops");
-        assert_eq!(finds(&[(8, 1), (9, 6)], &[&[(7, 1), (9, 5)], &[(9, 5), (10, 2)]], 3), odd, "one entry in common");
-        assert_eq!(finds(&[(9, 6), (10, 6)], &[&[(9, 5)], &[(9, 5)]], 3), odd, "the newest is not everywhere yet");
+        assert_eq!(
+            finds(&[(9, 5)], &[&[(9, 5)], &[(9, 6)]], 3),
+            Finding::Agrees,
+            "it is the third that stops"
+        );
+        assert_eq!(
+            finds(&[(8, 1), (9, 6)], &[&[(7, 1), (9, 5)], &[(9, 5), (10, 2)]], 3),
+            odd,
+            "one entry in common"
+        );
+        assert_eq!(
+            finds(&[(9, 6), (10, 6)], &[&[(9, 5)], &[(9, 5)]], 3),
+            odd,
+            "the newest is not everywhere yet"
+        );
     }
 
     #[test]
     fn without_a_majority_no_master_stops_and_the_split_is_reported() {
-        let split =
-            |index, others: &[u64]| Finding::Split { index, others: others.iter().map(|id| MasterId(*id)).collect() };
+        let split = |index, others: &[u64]| Finding::Split {
+            index,
+            others: others.iter().map(|id| MasterId(*id)).collect(),
+        };
         assert_eq!(finds(&[(9, 6)], &[&[(9, 5)]], 2), split(9, &[2]), "two masters");
-        assert_eq!(finds(&[(9, 6)], &[&[(9, 5)], &[(9, 4)]], 3), split(9, &[3, 2]), "three different ones");
-        assert_eq!(finds(&[(9, 6)], &[&[(9, 5)], &[]], 3), split(9, &[2]), "the third does not answer");
-        assert_eq!(finds(&[(9, 6)], &[&[(9, 5)], &[(9, 5)], &[], &[]], 5), split(9, &[2, 3]), "two of five");
+        assert_eq!(
+            finds(&[(9, 6)], &[&[(9, 5)], &[(9, 4)]], 3),
+            split(9, &[3, 2]),
+            "three different ones"
+        );
+        assert_eq!(
+            finds(&[(9, 6)], &[&[(9, 5)], &[]], 3),
+            split(9, &[2]),
+            "the third does not answer"
+        );
+        assert_eq!(
+            finds(&[(9, 6)], &[&[(9, 5)], &[(9, 5)], &[], &[]], 5),
+            split(9, &[2, 3]),
+            "two of five"
+        );
     }
 
     #[test]
     fn a_learner_does_not_count_but_finds_itself() {
-        assert_eq!(finds(&[(9, 6)], &[&[(9, 6)], &[(9, 6)], &[(9, 5)]], 3), Finding::Agrees, "a learner differs");
-        let others = [(MasterId(2), checks(&[(9, 5)])), (MasterId(3), checks(&[(9, 5)]))].into_iter().collect();
-        let found = find(MasterId(1), &checks(&[(9, 6)]), &others, &[MasterId(2), MasterId(3)].into_iter().collect());
+        assert_eq!(
+            finds(&[(9, 6)], &[&[(9, 6)], &[(9, 6)], &[(9, 5)]], 3),
+            Finding::Agrees,
+            "a learner differs"
+        );
+        let others = [(MasterId(2), checks(&[(9, 5)])), (MasterId(3), checks(&[(9, 5)]))]
+            .into_iter()
+            .collect();
+        let found = find(
+            MasterId(1),
+            &checks(&[(9, 6)]),
+            &others,
+            &[MasterId(2), MasterId(3)].into_iter().collect(),
+        );
         assert_eq!(found, Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] });
         let nothing = find(MasterId(1), &[], &others, &[MasterId(2)].into_iter().collect());
         assert_eq!(nothing, Finding::Agrees, "nothing to compare yet");

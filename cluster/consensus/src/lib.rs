@@ -6,15 +6,19 @@
 //!                └── applied entries, to every subscriber
 //! ```
 //!
-//! [`handle`] is the only way to change anything. [`raft`] is the only directory that knows the Raft library. [`replica`] is the part of
-//! the truth that the crates above need, as a trait that tests implement in memory. [`pki`] and [`ca`] say who the masters are.
+//! [`handle`] is the only way to change anything. [`raft`] is the only directory that knows the
+//! Raft library. [`replica`] is the part of the truth that the crates above need, as a trait that
+//! tests implement in memory. [`pki`] and [`ca`] say who the masters are.
 //!
-//! **Invariants.** Only proposals are forwarded to the leader; a master answers reads from its own copy and says how fresh that is.
+//! **Invariants.** Only proposals are forwarded to the leader; a master answers reads from its own
+//! copy and says how fresh that is.
 //!
-//! **It refuses** to acknowledge what no majority holds, and to know about minions' sessions or HTTP.
+//! **It refuses** to acknowledge what no majority holds, and to know about minions' sessions or
+//! HTTP.
 
 pub mod admission;
 pub mod ca;
+pub mod handle;
 pub mod integrity;
 pub mod level;
 pub mod mesh;
@@ -27,5 +31,4 @@ pub mod space;
 pub mod stamper;
 #[cfg(feature = "testing")]
 pub mod testing;
-pub mod handle;
 pub mod upkeep;

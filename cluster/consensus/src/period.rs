@@ -1,4 +1,5 @@
-//! When periodic duties wake: on multiples of their period, so that one wake-up serves all that are due.
+//! When periodic duties wake: on multiples of their period, so that one wake-up serves all that are
+//! due.
 
 use saltern_wire::io::Clock;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A master whose data cannot be trusted takes no part: no vote, no serving, no replication, until it rejoins.
+//! A master whose data cannot be trusted takes no part: no vote, no serving, no replication, until
+//! it rejoins.
 //!
 //! ```text
 //!   bytes that are not what was written ─▶ every task ends ─▶ <data_dir>/quarantine, durable ─▶ the peers are told ─▶ exit 65
@@ -6,9 +7,10 @@
 //!   `saltern-master rejoin`             ─▶ everything that was doubted is moved aside, a fresh id, the file goes last
 //! ```
 //!
-//! **Invariants.** A quarantine file that cannot be read still quarantines the master. Nothing that is
-//! corrupt is deleted. A master that cannot even write the file ends all the same. What the peers are told is for people; no
-//! decision of the cluster rests on it, and they forget it when they hear that master again.
+//! **Invariants.** A quarantine file that cannot be read still quarantines the master. Nothing that
+//! is corrupt is deleted. A master that cannot even write the file ends all the same. What the
+//! peers are told is for people; no decision of the cluster rests on it, and they forget it when
+//! they hear that master again.
 
 use crate::mesh::Mesh;
 use crate::mesh::message::{Channel, Request};
@@ -35,7 +37,8 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Longest cause that is kept and told, in bytes.
 const CAUSE_BYTES_MAX: usize = 2_000;
 
-/// How long telling the peers may take: the master has stopped by then, and its end must not wait for a dead peer.
+/// How long telling the peers may take: the master has stopped by then, and its end must not wait
+/// for a dead peer.
 const TELL_WITHIN: Duration = Duration::from_millis(1_500);
 
 /// An answer that came so soon after a master's last words was on its way before them.
@@ -58,9 +61,12 @@ pub struct Quarantine {
 }
 
 impl Quarantine {
-    /// The quarantine of a data directory, if there is one. An error means that the directory cannot be read at all.
+    /// The quarantine of a data directory, if there is one. An error means that the directory
+    /// cannot be read at all.
     pub fn read(disk: &dyn Disk, dir: &Path) -> std::io::Result<Option<Self>> {
-        let Some(bytes) = disk.read(&dir.join(QUARANTINE_FILE), FILE_BYTES_MAX)? else { return Ok(None) };
+        let Some(bytes) = disk.read(&dir.join(QUARANTINE_FILE), FILE_BYTES_MAX)? else {
+            return Ok(None);
+        };
         let unreadable = |error: serde_json::Error| Self {
             master: MasterId(0),
             name: String::new(),
@@ -92,15 +98,22 @@ pub fn cause_of(text: &str) -> String {
     cause
 }
 
-/// Tells every other master of the master list, each once, and waits a moment for them; gives how many have heard it.
-pub async fn tell_peers(mesh: &Arc<Mesh>, master_list: &MasterList, own: MasterId, cause: &str) -> usize {
+/// Tells every other master of the master list, each once, and waits a moment for them; gives how
+/// many have heard it.
+pub async fn tell_peers(
+    mesh: &Arc<Mesh>,
+    master_list: &MasterList,
+    own: MasterId,
+    cause: &str,
+) -> usize {
     let request = Request::Quarantined(cause_of(cause));
     let others = master_list.masters.iter().map(|master| master.id).filter(|id| *id != own);
     let told = others.map(|id| mesh.ask(id, Channel::Work, &request, TELL_WITHIN));
     futures::future::join_all(told).await.into_iter().filter(Result::is_ok).count()
 }
 
-/// What other masters told of themselves. In memory: a restart forgets it, and that master shows as unreachable then.
+/// What other masters told of themselves. In memory: a restart forgets it, and that master shows as
+/// unreachable then.
 #[derive(Debug)]
 pub struct Quarantines {
     told: Mutex<BTreeMap<MasterId, Reported>>,
@@ -169,7 +182,9 @@ mod tests {
         let read = Quarantine::read(&SystemDisk, home.path()).expect("readable").expect("there");
         assert_eq!(read, quarantine("log entry 7 is corrupt"));
         std::fs::write(home.path().join(QUARANTINE_FILE), "{\"master\": 3, \"na").expect("torn");
-        let torn = Quarantine::read(&SystemDisk, home.path()).expect("readable").expect("still a quarantine");
+        let torn = Quarantine::read(&SystemDisk, home.path())
+            .expect("readable")
+            .expect("still a quarantine");
         assert!(torn.cause.contains("cannot be read"), "{}", torn.cause);
     }
 

@@ -1,4 +1,5 @@
-//! Disk space: a master that runs low says so early, hands its duties to others, and stops writing before the disk is full.
+//! Disk space: a master that runs low says so early, hands its duties to others, and stops writing
+//! before the disk is full.
 //!
 //! ```text
 //!   free ≥ reserve        normal     everything
@@ -8,15 +9,18 @@
 //!        < reserve / 8    exhausted  nothing; this master takes no more entries from its leader until there is room
 //! ```
 //!
-//! **Invariants.** What is refused was handed to no log. The level of a proposal is that of the leader and of the roomiest
-//! majority of the voters, whichever is worse: one full disk of three stops no write once another master leads. A master that
-//! is exhausted still answers heartbeats and votes, so that a full disk is never an election; it goes on where it stopped when
-//! there is room, without a restart. Refusals name the master, the directory, what is free and what to do.
+//! **Invariants.** What is refused was handed to no log. The level of a proposal is that of the
+//! leader and of the roomiest majority of the voters, whichever is worse: one full disk of three
+//! stops no write once another master leads. A master that is exhausted still answers heartbeats
+//! and votes, so that a full disk is never an election; it goes on where it stopped when there is
+//! room, without a restart. Refusals name the master, the directory, what is free and what to do.
 //!
-//! **It refuses** to guess what others need the disk for, and to delete anything: the reserve is what lets the last entries,
-//! the tables' own work and an orderly restart through.
+//! **It refuses** to guess what others need the disk for, and to delete anything: the reserve is
+//! what lets the last entries, the tables' own work and an orderly restart through.
 
-use saltern_store::command::{AccessCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand};
+use saltern_store::command::{
+    AccessCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand,
+};
 use saltern_wire::MasterId;
 use saltern_wire::enrolment::EnrolmentCommand;
 use serde::{Deserialize, Serialize};
@@ -28,7 +32,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How often the disk is looked at. At the log's measured peak some 30 MiB are written meanwhile, an eighth of the reserve.
+/// How often the disk is looked at. At the log's measured peak some 30 MiB are written meanwhile,
+/// an eighth of the reserve.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The reserve is this share of the file system …
@@ -86,7 +91,9 @@ impl Level {
 pub fn bears(command: &Command) -> Level {
     match command {
         // Minions keep what they have and come back with it.
-        Command::Job(JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. })
+        Command::Job(
+            JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
+        )
         | Command::Mine(_)
         | Command::Minion(_)
         | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => Level::Normal,
@@ -96,12 +103,15 @@ pub fn bears(command: &Command) -> Level {
         | Command::Settings(_)
         | Command::Level { .. }
         | Command::Access(AccessCommand::Create { .. })
-        | Command::Master(MasterCommand::Bootstrap { .. } | MasterCommand::Token { .. } | MasterCommand::Join { .. }) => {
-            Level::Critical
-        }
+        | Command::Master(
+            MasterCommand::Bootstrap { .. }
+            | MasterCommand::Token { .. }
+            | MasterCommand::Join { .. },
+        ) => Level::Critical,
         Command::Files(FilesCommand::Advance { .. }) => Level::Low,
         Command::Files(FilesCommand::Remove { .. } | FilesCommand::Forget { .. }) => Level::Full,
-        // Time makes room, what is to stop must not wait for room, and a master may be what has to go.
+        // Time makes room, what is to stop must not wait for room, and a master may be what has to
+        // go.
         Command::Tick
         | Command::Job(JobCommand::Pause { .. } | JobCommand::End { .. })
         | Command::Key(KeyCommand::Reject { .. } | KeyCommand::Delete { .. })
@@ -146,7 +156,8 @@ impl fmt::Display for DiskSpace {
         let mib = |bytes: u64| bytes / (1024 * 1024);
         write!(
             f,
-            "the disk of {} is {}: {} MiB are free in {}, {} MiB are kept in reserve; make room there",
+            "the disk of {} is {}: {} MiB are free in {}, {} MiB are kept in reserve; \
+             make room there",
             self.name,
             self.level().name(),
             mib(self.free_bytes),
@@ -156,8 +167,9 @@ impl fmt::Display for DiskSpace {
     }
 }
 
-/// The room that decides over a proposal: the worse of the leader's own and the worst of the roomiest majority of the
-/// voters, `None` for one that does not answer. Without an answering majority the disk is not what is wrong.
+/// The room that decides over a proposal: the worse of the leader's own and the worst of the
+/// roomiest majority of the voters, `None` for one that does not answer. Without an answering
+/// majority the disk is not what is wrong.
 pub fn deciding(own: DiskSpace, voters: Vec<Option<DiskSpace>>) -> DiskSpace {
     let majority = voters.len() / 2;
     let mut answering: Vec<DiskSpace> = voters.into_iter().flatten().collect();
@@ -195,7 +207,13 @@ impl Space {
     pub fn endless(master: MasterId) -> Self {
         let free_bytes = u64::MAX;
         let reserve_bytes = 0;
-        let room = DiskSpace { master, name: String::new(), dir: String::new(), free_bytes, reserve_bytes };
+        let room = DiskSpace {
+            master,
+            name: String::new(),
+            dir: String::new(),
+            free_bytes,
+            reserve_bytes,
+        };
         Self { room: watch::Sender::new(room).subscribe(), refusals: Arc::default() }
     }
 
@@ -233,7 +251,8 @@ impl Space {
     /// Waits until the level is at most `level`.
     pub async fn wait_for(&self, level: Level) {
         let mut room = self.room.clone();
-        // An error means that the disk is no longer watched: the master is stopping, and what waits ends with it.
+        // An error means that the disk is no longer watched: the master is stopping, and what waits
+        // ends with it.
         if room.wait_for(|room| room.level() <= level).await.is_err() && self.level() > level {
             std::future::pending::<()>().await;
         }
@@ -268,7 +287,10 @@ fn tell_change(before: Option<Level>, room: &DiskSpace) {
         return;
     }
     if level == Level::Normal {
-        tracing::info!(free_bytes = room.free_bytes, "there is room on the disk again: writes are accepted");
+        tracing::info!(
+            free_bytes = room.free_bytes,
+            "there is room on the disk again: writes are accepted"
+        );
     } else {
         tracing::warn!(level = level.name(), reason = %room, "room on the disk runs out");
     }
@@ -283,7 +305,8 @@ pub fn look(watched: &Watched) -> std::io::Result<DiskSpace> {
     let name = watched.name.clone();
     let dir = watched.dir.display().to_string();
     let reserve_bytes = watched.reserve_bytes.unwrap_or(share);
-    let free_bytes = watched.quota.as_ref().map_or(free_bytes, |quota| quota.free(free_bytes, reserve_bytes));
+    let free_bytes =
+        watched.quota.as_ref().map_or(free_bytes, |quota| quota.free(free_bytes, reserve_bytes));
     Ok(DiskSpace { master: watched.master, name, dir, free_bytes, reserve_bytes })
 }
 
@@ -301,13 +324,17 @@ fn remedy(dir: &Path, error: &std::io::Error) -> String {
             "make room there, then start this master".into()
         }
         std::io::ErrorKind::ReadOnlyFilesystem => read_only_remedy(dir),
-        std::io::ErrorKind::PermissionDenied => "give the directory to the user that runs this master".into(),
-        _ => "mend or replace the disk; a master whose disk was lost comes back with `saltern-master rejoin --force`"
+        std::io::ErrorKind::PermissionDenied => {
+            "give the directory to the user that runs this master".into()
+        }
+        _ => "mend or replace the disk; a master whose disk was lost comes back with \
+              `saltern-master rejoin --force`"
             .into(),
     }
 }
 
-/// Returns the text of `error`, from a write in `directory`, with the remedy if the file system is read-only.
+/// Returns the text of `error`, from a write in `directory`, with the remedy if the file system is
+/// read-only.
 pub fn explain_write_error(directory: &Path, error: &std::io::Error) -> String {
     if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem {
         format!("{error}; {}", read_only_remedy(directory))
@@ -316,11 +343,13 @@ pub fn explain_write_error(directory: &Path, error: &std::io::Error) -> String {
     }
 }
 
-/// The usual cause is the systemd unit, whose `ProtectSystem=strict` makes all but the master's own directories read-only.
+/// The usual cause is the systemd unit, whose `ProtectSystem=strict` makes all but the master's own
+/// directories read-only.
 fn read_only_remedy(directory: &Path) -> String {
     format!(
-        "under systemd, add `ReadWritePaths={}` to the section [Service] with `systemctl edit saltern-master`, and restart the \
-         master. Otherwise find out why the file system is read-only, and mount it for writing",
+        "under systemd, add `ReadWritePaths={}` to the section [Service] with `systemctl edit \
+         saltern-master`, and restart the master. \
+         Otherwise find out why the file system is read-only, and mount it for writing",
         directory.display()
     )
 }
@@ -341,10 +370,12 @@ pub fn require_writable(dir: &Path) -> Result<(), DiskFault> {
     })
 }
 
-/// The name ends as every temporary file of a data directory does, so that a leftover counts as nothing.
+/// The name ends as every temporary file of a data directory does, so that a leftover counts as
+/// nothing.
 const PROBE_FILE: &str = "probe.tmp~";
 
-/// More than a file system keeps inside of its own records, and what opening the stores writes at the least.
+/// More than a file system keeps inside of its own records, and what opening the stores writes at
+/// the least.
 const PROBE_BYTES: usize = 1024 * 1024;
 
 /// What a disk seems to have: a share of its reserve in 16ths; [`u64::MAX`] for what it has.
@@ -396,8 +427,16 @@ mod tests {
             let room = deciding(room(1, own), voters.collect());
             (room.master.0, room.level())
         };
-        assert_eq!(decides(900, &[Some(900), Some(0)]), (1, Level::Normal), "one full disk of three stops no write");
-        assert_eq!(decides(0, &[Some(900), Some(900)]), (1, Level::Exhausted), "but the leader's own does");
+        assert_eq!(
+            decides(900, &[Some(900), Some(0)]),
+            (1, Level::Normal),
+            "one full disk of three stops no write"
+        );
+        assert_eq!(
+            decides(0, &[Some(900), Some(900)]),
+            (1, Level::Exhausted),
+            "but the leader's own does"
+        );
         assert_eq!(
             decides(900, &[Some(150), Some(0)]),
             (2, Level::Full),
@@ -408,7 +447,11 @@ mod tests {
             (2, Level::Exhausted),
             "one is full and one is gone: nothing would commit"
         );
-        assert_eq!(decides(900, &[None, None]), (1, Level::Normal), "without a majority the disk is not what is wrong");
+        assert_eq!(
+            decides(900, &[None, None]),
+            (1, Level::Normal),
+            "without a majority the disk is not what is wrong"
+        );
         assert_eq!(decides(700, &[]), (1, Level::Low), "alone");
     }
 
@@ -417,7 +460,10 @@ mod tests {
         let revoke = Command::Key(KeyCommand::Reject { keys: Vec::new(), by: "op".into() });
         let accept = Command::Key(KeyCommand::Accept { keys: Vec::new(), by: "op".into() });
         let record = Command::Job(JobCommand::Record { returns: Vec::new() });
-        assert_eq!((bears(&record), bears(&accept), bears(&revoke)), (Level::Normal, Level::Critical, Level::Full));
+        assert_eq!(
+            (bears(&record), bears(&accept), bears(&revoke)),
+            (Level::Normal, Level::Critical, Level::Full)
+        );
     }
 
     #[tokio::test]
@@ -433,7 +479,8 @@ mod tests {
         let (space, _) = Space::watch(watched(1), CancellationToken::new()).expect("looked at");
         assert_eq!(space.level(), Level::Normal);
         space.wait_for(Level::Normal).await;
-        let (space, _) = Space::watch(watched(u64::MAX), CancellationToken::new()).expect("looked at");
+        let (space, _) =
+            Space::watch(watched(u64::MAX), CancellationToken::new()).expect("looked at");
         assert_eq!(space.level(), Level::Exhausted);
         let says = space.room().to_string();
         assert!(says.contains("m2") && says.contains(&home.path().display().to_string()), "{says}");
@@ -444,7 +491,11 @@ mod tests {
     fn a_directory_that_takes_nothing_is_named() {
         let home = tempfile::tempdir().expect("a directory");
         require_writable(home.path()).expect("writable");
-        assert_eq!(std::fs::read_dir(home.path()).expect("listed").count(), 0, "nothing stays behind");
+        assert_eq!(
+            std::fs::read_dir(home.path()).expect("listed").count(),
+            0,
+            "nothing stays behind"
+        );
         let absent = home.path().join("absent");
         let fault = require_writable(&absent).expect_err("it is not there").to_string();
         assert!(fault.contains(&absent.display().to_string()), "{fault}");

@@ -1,8 +1,9 @@
 //! Logical time, as a leader stamps it: pure.
 //!
-//! The estimate goes on from the newest applied entry by this machine's monotonic clock, slewed by at most one percent toward
-//! the median wall clock of the masters that can be reached. After a downtime, and only then, it jumps forward to that
-//! median. One wrong clock moves nothing; no two machines' clocks are ever compared to decide an order.
+//! The estimate goes on from the newest applied entry by this machine's monotonic clock, slewed by
+//! at most one percent toward the median wall clock of the masters that can be reached. After a
+//! downtime, and only then, it jumps forward to that median. One wrong clock moves nothing; no two
+//! machines' clocks are ever compared to decide an order.
 
 use saltern_wire::LogicalTime;
 use saltern_wire::cast;
@@ -46,7 +47,8 @@ impl Stamper {
         self.told = true;
     }
 
-    /// The masters' clocks say `median`: slews toward it, or, if the time has not been set yet, jumps forward to it.
+    /// The masters' clocks say `median`: slews toward it, or, if the time has not been set yet,
+    /// jumps forward to it.
     pub fn handle_median(&mut self, median: LogicalTime, now: Duration) {
         let estimate = self.estimate(now);
         let ahead = median.unix_micros().saturating_sub(estimate.unix_micros());
@@ -78,8 +80,8 @@ impl Stamper {
     }
 }
 
-/// The median of wall clocks; the lower of the two middle ones of an even number, so that a pair with one clock far ahead
-/// follows the other.
+/// The median of wall clocks; the lower of the two middle ones of an even number, so that a pair
+/// with one clock far ahead follows the other.
 pub fn median(mut clocks: Vec<u64>) -> Option<LogicalTime> {
     clocks.sort_unstable();
     let middle = clocks.len().checked_sub(1)? / 2;

@@ -6,13 +6,13 @@
 //! Code that needs only a [`crate::replica::Replica`] is simpler to test with
 //! [`crate::replica::memory`], which can also play several masters.
 
+use crate::handle::{Consensus, ProposeRequest};
 use crate::mesh::{Mesh, MeshListener, MeshTransport};
 use crate::pki::ring::{Keyring, check_of};
 use crate::raft::machine::{DiskWork, Machine};
 use crate::raft::{Group, GroupConfig};
-use crate::replica::memory::{CLUSTER, ca, master_list, master_key};
+use crate::replica::memory::{CLUSTER, ca, master_key, master_list};
 use crate::space::Space;
-use crate::handle::{ProposeRequest, Consensus};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
@@ -62,7 +62,8 @@ impl SingleMaster {
 
         let clock = Arc::clone(&io.clock);
         let entropy = Arc::clone(&io.entropy);
-        let consensus = Consensus::new(ID, Keyring::of_shares(None), group, mesh, clock, entropy, LEVEL);
+        let consensus =
+            Consensus::new(ID, Keyring::of_shares(None), group, mesh, clock, entropy, LEVEL);
         tokio::spawn(consensus.clone().confirm_all());
 
         let master = Self { consensus, ring: Keyring::new(&Zeroizing::new(STATE_SECRET)), io };

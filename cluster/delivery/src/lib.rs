@@ -4,10 +4,12 @@
 //!   submit ─▶ log ─▶ publish ─▶ minions ─▶ sessions ─▶ inbox ─▶ log ─▶ watch
 //! ```
 //!
-//! **Invariants.** Each master publishes what it applies to the minions that are attached to it. Applied entries are hints: a
-//! subscriber that missed some repairs itself from the tables. [`presence`] stays in memory.
+//! **Invariants.** Each master publishes what it applies to the minions that are attached to it.
+//! Applied entries are hints: a subscriber that missed some repairs itself from the tables.
+//! [`presence`] stays in memory.
 //!
-//! **It refuses** to know about Raft, the membership of masters, or HTTP: it holds a [`saltern_consensus::replica::Replica`].
+//! **It refuses** to know about Raft, the membership of masters, or HTTP: it holds a
+//! [`saltern_consensus::replica::Replica`].
 
 pub mod inbox;
 pub mod presence;

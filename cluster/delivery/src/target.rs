@@ -7,7 +7,9 @@ use saltern_wire::api::{ApiError, ApiErrorCode, Missing};
 
 /// Why these ids, which a target lists, are not among its minions.
 pub fn explain_unmatched(state: &Tables, ids: &[MinionId]) -> Vec<Missing> {
-    ids.iter().map(|id| Missing::unmatched(id.clone(), state.key(id).map(|key| key.state))).collect()
+    ids.iter()
+        .map(|id| Missing::unmatched(id.clone(), state.key(id).map(|key| key.state)))
+        .collect()
 }
 
 /// Converts `error` to a failure of the API.

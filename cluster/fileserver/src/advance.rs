@@ -1,7 +1,7 @@
 //! Durable before visible: a revision goes to the disks of a majority, and only then into the log.
 //!
-//! Offers are repeated in rounds until a majority confirms within one round. Confirmations of earlier rounds do not count: their
-//! promise ends earlier, and the voters may have changed.
+//! Offers are repeated in rounds until a majority confirms within one round. Confirmations of
+//! earlier rounds do not count: their promise ends earlier, and the voters may have changed.
 
 use crate::local::{Local, OFFER_LASTS};
 use crate::peers::{self, NoReply, WORKING_AFTER};
@@ -28,7 +28,8 @@ const STALLED_PAUSE: Duration = Duration::from_millis(500);
 /// How long replication may take while it moves: the largest tree at 3 MB/s.
 const REPLICATE_WITHIN: Duration = Duration::from_secs(3600);
 
-/// Failed packs after which a master tells its trouble although it is trying again: the push must not wait for it.
+/// Failed packs after which a master tells its trouble although it is trying again: the push must
+/// not wait for it.
 const FAILURES_MAX: u32 = 2;
 
 /// What the voters said to one offer.
@@ -43,7 +44,8 @@ pub(crate) struct Round {
     causes: Vec<String>,
 }
 
-/// Returns once a majority of the voters holds `commit`, whose objects are in this master's repository.
+/// Returns once a majority of the voters holds `commit`, whose objects are in this master's
+/// repository.
 pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, ApiError> {
     let consensus = &local.consensus;
     local.require_sound().map_err(|cause| ApiError::new(ApiErrorCode::Busy, cause))?;
@@ -52,7 +54,9 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
     let deadline = consensus.clock().monotonic() + REPLICATE_WITHIN;
     let mut stalled = 0;
     loop {
-        hold(local, commit).await.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
+        hold(local, commit)
+            .await
+            .map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
         let round = offer(local, commit).await;
         if round.holders.len() >= round.needed {
             return Ok(round);
@@ -64,8 +68,8 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
         if stalled >= STALLED_ROUNDS_MAX || consensus.clock().monotonic() >= deadline {
             let Round { holders, needed, causes, .. } = round;
             let message = format!(
-                "the revision {} reached the disks of {} of the {needed} voters that it needs ({}), so nothing changed: look at \
-                 `saltern cluster status`, then push again",
+                "the revision {} reached the disks of {} of the {needed} voters that it needs \
+                 ({}), so nothing changed: look at `saltern cluster status`, then push again",
                 commit.short(),
                 holders.len(),
                 causes.join("; ")
@@ -80,7 +84,8 @@ async fn hold(local: &Local, commit: ObjectId) -> Result<(), RepositoryError> {
     local.with(move |repository| repository.hold(commit)).await
 }
 
-/// Offers `commit` to every master, this one and learners too, and ends as soon as a majority of the voters holds it.
+/// Offers `commit` to every master, this one and learners too, and ends as soon as a majority of
+/// the voters holds it.
 async fn offer(local: &Local, commit: ObjectId) -> Round {
     let consensus = &local.consensus;
     let group = consensus.group().leader_state();
@@ -122,21 +127,31 @@ fn holders_needed(voters: usize, is_joint: bool) -> usize {
 }
 
 /// Answers an offer.
-pub(crate) async fn answer(local: &Local, commit: ObjectId, until: LogicalTime) -> Result<FilesReply, String> {
+pub(crate) async fn answer(
+    local: &Local,
+    commit: ObjectId,
+    until: LogicalTime,
+) -> Result<FilesReply, String> {
     local.require_sound()?;
     local.keep(commit, until).await;
     local.held().await.map_err(|error| error.to_string())?;
     local.wanted.notify_one();
     if local.arrives(commit, WORKING_AFTER).await {
         // A ref shows before it is synced.
-        local.with(move |repository| repository.hold(commit)).await.map_err(|error| error.to_string())?;
+        local
+            .with(move |repository| repository.hold(commit))
+            .await
+            .map_err(|error| error.to_string())?;
         return Ok(FilesReply::Held);
     }
     let state = local.state.borrow();
     if state.fetching && state.failures.get(&commit).is_none_or(|count| *count < FAILURES_MAX) {
         return Ok(FilesReply::Working);
     }
-    Err(state.trouble.clone().unwrap_or_else(|| "it reaches no master that has the revision".into()))
+    Err(state
+        .trouble
+        .clone()
+        .unwrap_or_else(|| "it reaches no master that has the revision".into()))
 }
 
 #[cfg(test)]

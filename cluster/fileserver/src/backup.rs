@@ -1,6 +1,8 @@
-//! Revisions in an archive: one pack of each tree, cut into rows, so that the archive's sums and seal cover it.
+//! Revisions in an archive: one pack of each tree, cut into rows, so that the archive's sums and
+//! seal cover it.
 //!
-//! The rows stand in the tables `files.pack` and `pillar.pack`, behind those of the truth. A key is the row's number.
+//! The rows stand in the tables `files.pack` and `pillar.pack`, behind those of the truth. A key is
+//! the row's number.
 
 use crate::handle::Files;
 use crate::local::{Repositories, spool};
@@ -45,12 +47,19 @@ pub struct Export<'a> {
 impl<'a> Export<'a> {
     /// To be called before the tables are read.
     pub fn begin(files: &'a Files) -> Self {
-        Self { files, _no_release: TreeKind::ALL.map(|tree| files.local(tree).releasing.blocking_read()) }
+        Self {
+            files,
+            _no_release: TreeKind::ALL.map(|tree| files.local(tree).releasing.blocking_read()),
+        }
     }
 
-    /// Those of `usable` that go into the archive: all but the ones that no master has, and none of a corrupt repository.
-    /// Neither must cost the backup of the rest.
-    pub fn select(&self, tree: TreeKind, usable: &BTreeSet<ObjectId>) -> Result<Vec<ObjectId>, RepositoryError> {
+    /// Those of `usable` that go into the archive: all but the ones that no master has, and none of
+    /// a corrupt repository. Neither must cost the backup of the rest.
+    pub fn select(
+        &self,
+        tree: TreeKind,
+        usable: &BTreeSet<ObjectId>,
+    ) -> Result<Vec<ObjectId>, RepositoryError> {
         let local = self.files.local(tree);
         let mut looks = 0;
         if local.require_sound().is_err() {
@@ -58,9 +67,14 @@ impl<'a> Export<'a> {
         }
         loop {
             let held = local.repository.held()?;
-            match usable.difference(&held).find(|commit| !local.state.borrow().lost.contains(commit)) {
+            match usable
+                .difference(&held)
+                .find(|commit| !local.state.borrow().lost.contains(commit))
+            {
                 None => return Ok(usable.intersection(&held).copied().collect()),
-                Some(commit) if looks == LOOKS_MAX => return Err(RepositoryError::Missing(*commit)),
+                Some(commit) if looks == LOOKS_MAX => {
+                    return Err(RepositoryError::Missing(*commit));
+                }
                 Some(_) => looks += 1,
             }
             std::thread::sleep(LOOK_EVERY);
@@ -136,7 +150,10 @@ impl Import {
     }
 
     /// Holds each revision that is `usable` and in the archive.
-    pub fn finish(self, usable: impl Fn(TreeKind) -> BTreeSet<ObjectId>) -> Result<(), RepositoryError> {
+    pub fn finish(
+        self,
+        usable: impl Fn(TreeKind) -> BTreeSet<ObjectId>,
+    ) -> Result<(), RepositoryError> {
         let repositories = Repositories::on_disk(&self.data_dir);
         for (tree, mut pack) in self.packs {
             let repository = repositories.of(tree);

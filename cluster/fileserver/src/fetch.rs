@@ -1,7 +1,8 @@
 //! Brings what is usable or offered onto this master's disk, from any master that holds it.
 //!
-//! One task a tree does that for a push, for a master that was away, for one that joins, and for one that lost its repository. It
-//! compares what is held with what is wanted, so a missed hint costs time and nothing else.
+//! One task a tree does that for a push, for a master that was away, for one that joins, and for
+//! one that lost its repository. It compares what is held with what is wanted, so a missed hint
+//! costs time and nothing else.
 
 use crate::local::{Local, spool};
 use crate::peers::{self, NoReply};
@@ -32,7 +33,8 @@ const NAMED_MAX: usize = 3;
 
 /// Runs for as long as the master does.
 pub(crate) async fn run(local: Arc<Local>) {
-    let mut fetcher = Fetcher { local: Arc::clone(&local), interrupted: None, failed: BTreeSet::new() };
+    let mut fetcher =
+        Fetcher { local: Arc::clone(&local), interrupted: None, failed: BTreeSet::new() };
     let mut pause = RETRY_MIN;
     loop {
         let trouble = fetcher.catch_up().await.err();
@@ -80,7 +82,8 @@ impl Fetcher {
                 state.lost.retain(|commit| missing.contains(commit));
                 state.failures.retain(|commit, _| missing.contains(commit));
             });
-            self.interrupted.take_if(|download| !download.want.iter().any(|commit| missing.contains(commit)));
+            self.interrupted
+                .take_if(|download| !download.want.iter().any(|commit| missing.contains(commit)));
             if missing.is_empty() {
                 return Ok(());
             }
@@ -100,7 +103,10 @@ impl Fetcher {
                         }
                     });
                 }
-                return Err(format!("fetching from {} failed: {cause}", peers::name(&local.consensus, from)));
+                return Err(format!(
+                    "fetching from {} failed: {cause}",
+                    peers::name(&local.consensus, from)
+                ));
             }
             self.failed.remove(&from);
         }
@@ -112,7 +118,8 @@ impl Fetcher {
         offered.map(|(commit, _)| commit).chain(self.local.usable()).collect()
     }
 
-    /// The offered and current ones among `revisions`, or else all: a large old revision must not hold them up.
+    /// The offered and current ones among `revisions`, or else all: a large old revision must not
+    /// hold them up.
     fn most_urgent(&self, revisions: BTreeSet<ObjectId>) -> Vec<ObjectId> {
         let mut urgent = self.local.current();
         urgent.extend(self.local.state.borrow().offered.keys().copied());
@@ -122,20 +129,29 @@ impl Fetcher {
 
     /// The interrupted download, if its master answers again.
     async fn resume(&mut self) -> Option<Download> {
-        let (from, offset) = self.interrupted.as_ref().map(|download| (download.from, download.received_bytes))?;
+        let (from, offset) =
+            self.interrupted.as_ref().map(|download| (download.from, download.received_bytes))?;
         peers::inventory(&self.local, from).await?;
         tracing::info!(tree = %self.local.tree, %from, offset, "going on with an interrupted pack");
         self.interrupted.take()
     }
 
     /// A download from the first master that says that it holds some of `missing`.
-    async fn begin(&mut self, missing: BTreeSet<ObjectId>, held: BTreeSet<ObjectId>) -> Result<Download, String> {
+    async fn begin(
+        &mut self,
+        missing: BTreeSet<ObjectId>,
+        held: BTreeSet<ObjectId>,
+    ) -> Result<Download, String> {
         let local = &*self.local;
-        let mut answers: FuturesUnordered<_> =
-            peers::others(&local.consensus).into_iter().map(|master| peers::inventory(local, master)).collect();
+        let mut answers: FuturesUnordered<_> = peers::others(&local.consensus)
+            .into_iter()
+            .map(|master| peers::inventory(local, master))
+            .collect();
         let mut source = None;
         while let Some(answer) = answers.next().await {
-            let Some((master, inventory)) = answer.filter(|(_, found)| !found.held.is_disjoint(&missing)) else {
+            let Some((master, inventory)) =
+                answer.filter(|(_, found)| !found.held.is_disjoint(&missing))
+            else {
                 continue;
             };
             source = Some((master, self.most_urgent(&inventory.held & &missing)));
@@ -145,7 +161,8 @@ impl Fetcher {
         }
         let Some((from, want)) = source else {
             let some: Vec<String> = missing.iter().take(NAMED_MAX).map(ObjectId::short).collect();
-            let cause = format!("no master that answers has {} of {}", some.join(" or "), local.tree);
+            let cause =
+                format!("no master that answers has {} of {}", some.join(" or "), local.tree);
             if local.consensus.quorum().fresh {
                 local.state.send_modify(|state| state.lost = missing);
             }
@@ -167,12 +184,19 @@ impl Fetcher {
         let mut heard = local.consensus.clock().monotonic();
         loop {
             let (size, data) = match peers::ask(local, download.from, download.next_call()).await {
-                Ok(FilesReply::Working) if local.consensus.clock().monotonic() < heard + PACK_WITHIN => continue,
+                Ok(FilesReply::Working)
+                    if local.consensus.clock().monotonic() < heard + PACK_WITHIN =>
+                {
+                    continue;
+                }
                 Ok(FilesReply::Working) => return Err("its pack takes too long".into()),
-                Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => (size, data),
+                Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => {
+                    (size, data)
+                }
                 Err(NoReply::Failed(cause)) => return Err(cause),
                 Ok(_) | Err(NoReply::Silent) => {
-                    self.interrupted = Some(download).filter(|download| download.received_bytes > 0);
+                    self.interrupted =
+                        Some(download).filter(|download| download.received_bytes > 0);
                     return Err("it does not answer".into());
                 }
             };
@@ -186,7 +210,10 @@ impl Fetcher {
                 ));
             }
             local.state.send_modify(|state| state.fetched_bytes += data.len() as u64);
-            download = local.with(move |_| download.append(&data)).await.map_err(|error| error.to_string())?;
+            download = local
+                .with(move |_| download.append(&data))
+                .await
+                .map_err(|error| error.to_string())?;
             if download.received_bytes >= size {
                 return download.store(local).await.map_err(|error| error.to_string());
             }
@@ -197,7 +224,11 @@ impl Fetcher {
 impl Download {
     fn next_call(&self) -> FilesCall {
         match self.received_bytes {
-            0 => FilesCall::Pack { transfer: self.transfer, want: self.want.clone(), have: self.have.clone() },
+            0 => FilesCall::Pack {
+                transfer: self.transfer,
+                want: self.want.clone(),
+                have: self.have.clone(),
+            },
             offset => FilesCall::Read { transfer: self.transfer, offset },
         }
     }

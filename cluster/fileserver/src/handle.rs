@@ -4,15 +4,15 @@ use crate::local::{Figures, Local, Repositories};
 use crate::packs::Packs;
 use crate::survey::Survey;
 use crate::{advance, fetch, upkeep};
+use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest};
-use saltern_consensus::handle::{ProposeRequest, Consensus};
 use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, FilesCommand};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::{MasterId, RequestId, LogIndex};
+use saltern_wire::{LogIndex, MasterId, RequestId};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -64,7 +64,14 @@ impl Files {
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Self {
-        let local = |tree| Arc::new(Local::new(tree, consensus.clone(), Arc::clone(repositories.of(tree)), data_dir));
+        let local = |tree| {
+            Arc::new(Local::new(
+                tree,
+                consensus.clone(),
+                Arc::clone(repositories.of(tree)),
+                data_dir,
+            ))
+        };
         let packs = Arc::new(Packs::new(tasks.clone(), stop.clone()));
         let files = Self { consensus: consensus.clone(), trees: TreeKind::ALL.map(local), packs };
         tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().follow()));
@@ -75,17 +82,20 @@ impl Files {
         files
     }
 
-    /// Keeps garbage from being collected. To be held from the first object that is written until [`Files::advance`] returns.
+    /// Keeps garbage from being collected. To be held from the first object that is written until
+    /// [`Files::advance`] returns.
     pub async fn writing(&self, tree: TreeKind) -> OwnedRwLockReadGuard<()> {
         self.local(tree).in_use.notify_one();
         Arc::clone(&self.local(tree).collecting).read_owned().await
     }
 
-    /// Makes a revision current whose objects were written to this master's repository. Gives the log entry that did.
+    /// Makes a revision current whose objects were written to this master's repository. Gives the
+    /// log entry that did.
     ///
     /// # Errors
     ///
-    /// `Conflict` if another revision came first, `NoQuorum` if no majority took it. Only after `Unknown` may it be current.
+    /// `Conflict` if another revision came first, `NoQuorum` if no majority took it. Only after
+    /// `Unknown` may it be current.
     pub async fn advance(
         &self,
         actor: Option<Actor>,
@@ -93,8 +103,12 @@ impl Files {
         request: Option<RequestId>,
     ) -> Result<LogIndex, ApiError> {
         let round = advance::replicate(self.local(advance.tree), advance.commit).await?;
-        self.propose(actor, FilesCommand::Advance { advance, holders: round.holders, held_until: round.until }, request)
-            .await
+        self.propose(
+            actor,
+            FilesCommand::Advance { advance, holders: round.holders, held_until: round.until },
+            request,
+        )
+        .await
     }
 
     /// Removes an environment whose current revision has the version `previous`.
@@ -109,16 +123,24 @@ impl Files {
         self.propose(actor, FilesCommand::Remove { tree, environment, previous }, request).await
     }
 
-    /// Makes sure that `commit` is usable and whole on this disk. Waits a moment for one that is on its way.
+    /// Makes sure that `commit` is usable and whole on this disk. Waits a moment for one that is on
+    /// its way.
     pub async fn require(&self, tree: TreeKind, commit: ObjectId) -> Result<(), Unavailable> {
         if !self.consensus.tables().is_usable(tree, commit) {
             // The asker may have it from a master that is ahead of this one.
-            self.consensus.confirm(ARRIVES_WITHIN).await.map_err(|_| Unavailable::Lacking(commit))?;
+            self.consensus
+                .confirm(ARRIVES_WITHIN)
+                .await
+                .map_err(|_| Unavailable::Lacking(commit))?;
             if !self.consensus.tables().is_usable(tree, commit) {
                 return Err(Unavailable::Unusable(commit));
             }
         }
-        if self.local(tree).arrives(commit, ARRIVES_WITHIN).await { Ok(()) } else { Err(Unavailable::Lacking(commit)) }
+        if self.local(tree).arrives(commit, ARRIVES_WITHIN).await {
+            Ok(())
+        } else {
+            Err(Unavailable::Lacking(commit))
+        }
     }
 
     /// Runs `work` on a repository where it may block, and [reports](Self::report) its error.
@@ -155,12 +177,16 @@ impl Files {
         self.local(tree).report(error);
     }
 
-    /// Replaces what surveys say of the sources under `key` in this master's configuration, and logs what is new.
+    /// Replaces what surveys say of the sources under `key` in this master's configuration, and
+    /// logs what is new.
     pub fn set_problems(&self, tree: TreeKind, key: &str, problems: Vec<String>) {
         let state = &self.local(tree).state;
         let known = state.borrow().problems.get(key).cloned().unwrap_or_default();
         if problems != known {
-            problems.iter().filter(|problem| !known.contains(problem)).for_each(|problem| tracing::warn!("{problem}"));
+            problems
+                .iter()
+                .filter(|problem| !known.contains(problem))
+                .for_each(|problem| tracing::warn!("{problem}"));
             state.send_modify(|state| _ = state.problems.insert(key.into(), problems));
         }
     }
@@ -174,9 +200,16 @@ impl Files {
     pub async fn have_same_remotes(&self, tree: TreeKind) -> bool {
         let local = self.local(tree);
         let own = local.state.borrow().remotes;
-        let asked = self.consensus.mesh().listed().into_iter().map(|master| crate::peers::inventory(local, master));
+        let asked = self
+            .consensus
+            .mesh()
+            .listed()
+            .into_iter()
+            .map(|master| crate::peers::inventory(local, master));
         let answers = futures::future::join_all(asked).await;
-        answers.into_iter().all(|answer| answer.is_some_and(|(_, inventory)| inventory.remotes == own))
+        answers
+            .into_iter()
+            .all(|answer| answer.is_some_and(|(_, inventory)| inventory.remotes == own))
     }
 
     /// The truth that it follows.
@@ -213,7 +246,9 @@ impl Files {
                 self.packs.begin(local, from, transfer, want, have);
                 self.packs.read(tree, from, transfer, 0).await
             }
-            FilesCall::Read { transfer, offset } => self.packs.read(tree, from, transfer, offset).await,
+            FilesCall::Read { transfer, offset } => {
+                self.packs.read(tree, from, transfer, offset).await
+            }
         }
     }
 
@@ -231,7 +266,8 @@ impl Files {
         command: FilesCommand,
         request: Option<RequestId>,
     ) -> Result<LogIndex, ApiError> {
-        let write = ProposeRequest::control(Command::Files(command)).with_id(request).on_behalf_of(actor);
+        let write =
+            ProposeRequest::control(Command::Files(command)).with_id(request).on_behalf_of(actor);
         let committed = self.consensus.propose(write).await?;
         committed.applied?;
         Ok(committed.revision)
@@ -328,7 +364,8 @@ mod tests {
         let cluster = TestCluster::start().await;
         let commit = cluster.push(TREE, "base", &[("motd", "hello")]).await;
         let base = Environment::base();
-        let version = cluster.master.consensus.tables().environment(TREE, &base).unwrap().current.version;
+        let version =
+            cluster.master.consensus.tables().environment(TREE, &base).unwrap().current.version;
 
         cluster.files.remove(None, TREE, base, version, None).await.unwrap();
 

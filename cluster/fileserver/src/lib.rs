@@ -6,11 +6,13 @@
 //!   upkeep:   release what is neither ─▶ collect;  verify ─▶ corrupt: throw away, fetch anew
 //! ```
 //!
-//! **Invariants.** A revision is proposed only after a majority of the voters has synced it (P12). A master serves a revision only
-//! if it holds all of it. A master that confirmed an offer keeps the revision until apply would refuse its proposal. Without
-//! files, no timer runs and nothing is written.
+//! **Invariants.** A revision is proposed only after a majority of the voters has synced it (P12).
+//! A master serves a revision only if it holds all of it. A master that confirmed an offer keeps
+//! the revision until apply would refuse its proposal. Without files, no timer runs and nothing is
+//! written.
 //!
-//! **It refuses** to put file content into the log, and to throw away a corrupt repository that may hold the last copy of a revision.
+//! **It refuses** to put file content into the log, and to throw away a corrupt repository that may
+//! hold the last copy of a revision.
 
 mod advance;
 pub mod backup;

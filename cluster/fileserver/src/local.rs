@@ -1,7 +1,7 @@
 //! This master's repository of one tree, and what its tasks know of it.
 
-use saltern_consensus::mesh::files::Inventory;
 use saltern_consensus::handle::Consensus;
+use saltern_consensus::mesh::files::Inventory;
 use saltern_repository::{GitRepository, Repository, RepositoryError, TreeCache};
 use saltern_wire::LogicalTime;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -59,7 +59,8 @@ impl Repositories {
 pub struct Figures {
     /// Usable revisions.
     pub usable: u64,
-    /// Those of them that are not here, but for earlier ones that no master has and no job needs; all, while it is corrupt.
+    /// Those of them that are not here, but for earlier ones that no master has and no job needs;
+    /// all, while it is corrupt.
     pub lacking: u64,
     /// Bytes of packs that came from other masters.
     pub fetched_bytes: u64,
@@ -105,7 +106,8 @@ pub(crate) struct Local {
     pub(crate) state: watch::Sender<State>,
     /// Written while revisions are released, read by offers and backups.
     pub(crate) releasing: RwLock<()>,
-    /// Written while garbage is collected, read while objects wait to be held. No writer ever queues, so reads may nest.
+    /// Written while garbage is collected, read while objects wait to be held. No writer ever
+    /// queues, so reads may nest.
     pub(crate) collecting: Arc<RwLock<()>>,
     /// Wakes the task that fetches.
     pub(crate) wanted: Notify,
@@ -118,7 +120,12 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(tree: TreeKind, consensus: Consensus, repository: Arc<dyn Repository>, data_dir: &Path) -> Self {
+    pub(crate) fn new(
+        tree: TreeKind,
+        consensus: Consensus,
+        repository: Arc<dyn Repository>,
+        data_dir: &Path,
+    ) -> Self {
         Self {
             tree,
             consensus,
@@ -135,13 +142,15 @@ impl Local {
         }
     }
 
-    /// Runs `work` where it may block. A failure that is not the input's fault has the repository verified.
+    /// Runs `work` where it may block. A failure that is not the input's fault has the repository
+    /// verified.
     pub(crate) async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, RepositoryError> {
         let repository = Arc::clone(&self.repository);
-        let done = self.consensus.group().machine().disk_work().run(move || work(&repository)).await?;
+        let done =
+            self.consensus.group().machine().disk_work().run(move || work(&repository)).await?;
         done.inspect_err(|error| self.report(error))
     }
 
@@ -171,10 +180,15 @@ impl Local {
         let path = || Repositories::path(&self.data_dir, self.tree);
         let held = self.held().await.map_err(|error| format!("{}: {error}", path().display()));
         let remotes = self.state.borrow().remotes;
-        let problems = self.state.borrow().problems.values().flatten().take(PROBLEMS_MAX).cloned().collect();
+        let problems =
+            self.state.borrow().problems.values().flatten().take(PROBLEMS_MAX).cloned().collect();
         match self.require_sound().and(held) {
-            Ok(held) => Inventory { held, trouble: self.state.borrow().trouble.clone(), problems, remotes },
-            Err(cause) => Inventory { held: BTreeSet::new(), trouble: Some(cause), problems, remotes },
+            Ok(held) => {
+                Inventory { held, trouble: self.state.borrow().trouble.clone(), problems, remotes }
+            }
+            Err(cause) => {
+                Inventory { held: BTreeSet::new(), trouble: Some(cause), problems, remotes }
+            }
         }
     }
 
@@ -191,7 +205,8 @@ impl Local {
         self.consensus.tables().revisions().of(self.tree).values().copied().collect()
     }
 
-    /// The revisions whose loss an operator has to act on: the current ones, and those that open jobs name.
+    /// The revisions whose loss an operator has to act on: the current ones, and those that open
+    /// jobs name.
     pub(crate) fn needed(&self) -> BTreeSet<ObjectId> {
         &self.current() | &self.consensus.tables().revisions_of_open_jobs()
     }
@@ -228,7 +243,11 @@ impl Local {
         let given_up = if lost.is_empty() { lost } else { &lost - &self.needed() };
         let state = self.state.borrow();
         let expected = &usable - &given_up;
-        let lacking = if state.corrupt.is_some() { usable.len() } else { expected.difference(&state.held).count() };
+        let lacking = if state.corrupt.is_some() {
+            usable.len()
+        } else {
+            expected.difference(&state.held).count()
+        };
         let State { fetched_bytes, resets, .. } = *state;
         Figures { usable: usable.len() as u64, lacking: lacking as u64, fetched_bytes, resets }
     }

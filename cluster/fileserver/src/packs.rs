@@ -1,7 +1,8 @@
 //! Packs on their way to other masters.
 //!
-//! **Invariants.** Each master has at most one pack of a tree here. A pack is made whole before its first part leaves, so that its
-//! reader can go on at any offset after a broken link. It goes when its last part has left, or when its reader stays away.
+//! **Invariants.** Each master has at most one pack of a tree here. A pack is made whole before its
+//! first part leaves, so that its reader can go on at any offset after a broken link. It goes when
+//! its last part has left, or when its reader stays away.
 
 use crate::local::{Local, spool};
 use crate::peers::WORKING_AFTER;
@@ -59,10 +60,19 @@ impl Packs {
             return;
         }
         let (requests, queue) = mpsc::channel(1);
-        let out =
-            Bounded { file: spool(&local.data_dir), room_bytes: local.room_bytes(), reader: requests.downgrade() };
+        let out = Bounded {
+            file: spool(&local.data_dir),
+            room_bytes: local.room_bytes(),
+            reader: requests.downgrade(),
+        };
         open.insert((reader, local.tree), Pack { transfer, requests });
-        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(serve(Arc::clone(local), want, have, out, queue)));
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(serve(
+            Arc::clone(local),
+            want,
+            have,
+            out,
+            queue,
+        )));
     }
 
     /// The part of `reader`'s pack that begins at `offset`.
@@ -74,7 +84,13 @@ impl Packs {
         offset: u64,
     ) -> Result<FilesReply, String> {
         let part = async {
-            let requests = self.open.lock().get(&(reader, tree)).filter(|pack| pack.transfer == transfer)?.requests.clone();
+            let requests = self
+                .open
+                .lock()
+                .get(&(reader, tree))
+                .filter(|pack| pack.transfer == transfer)?
+                .requests
+                .clone();
             let (reply, part) = oneshot::channel();
             requests.send((offset, reply)).await.ok()?;
             part.await.ok()
@@ -94,7 +110,9 @@ async fn serve(
     mut out: Bounded,
     mut queue: mpsc::Receiver<PartRequest>,
 ) {
-    let made = local.with(move |repository| repository.pack(&want, &have, &mut out).map(|()| out.file)).await;
+    let made = local
+        .with(move |repository| repository.pack(&want, &have, &mut out).map(|()| out.file))
+        .await;
     let made = made.map(|file| Arc::new(Mutex::new(file)));
     while let Ok(Some((offset, reply))) = tokio::time::timeout(KEPT_FOR, queue.recv()).await {
         let part = match made.clone() {
@@ -102,7 +120,9 @@ async fn serve(
             Err(error) => Err(error),
         };
         let more = part.as_ref().is_ok_and(|(size, _)| offset.saturating_add(PART_BYTES) < *size);
-        let part = part.map(|(size, data)| FilesReply::Part { size, data }).map_err(|error| error.to_string());
+        let part = part
+            .map(|(size, data)| FilesReply::Part { size, data })
+            .map_err(|error| error.to_string());
         if reply.send(part).is_ok() && !more {
             return;
         }
@@ -119,7 +139,8 @@ fn read_part(file: &Mutex<SpooledTempFile>, offset: u64) -> io::Result<(u64, Vec
     Ok((size, data))
 }
 
-/// A pack in the making. It ends at the disk's reserve, and when its reader has asked for another one.
+/// A pack in the making. It ends at the disk's reserve, and when its reader has asked for another
+/// one.
 struct Bounded {
     file: SpooledTempFile,
     room_bytes: u64,
@@ -132,7 +153,10 @@ impl Write for Bounded {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         if self.file.is_rolled() {
-            self.room_bytes = self.room_bytes.checked_sub(bytes.len() as u64).ok_or(io::ErrorKind::StorageFull)?;
+            self.room_bytes = self
+                .room_bytes
+                .checked_sub(bytes.len() as u64)
+                .ok_or(io::ErrorKind::StorageFull)?;
         }
         self.file.write(bytes)
     }

@@ -1,9 +1,9 @@
 //! Questions to the repositories of other masters.
 
 use crate::local::Local;
+use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest, Inventory};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
-use saltern_consensus::handle::Consensus;
 use saltern_wire::MasterId;
 use saltern_wire::master::master_name;
 use std::collections::BTreeSet;
@@ -35,11 +35,18 @@ pub(crate) fn others(consensus: &Consensus) -> BTreeSet<MasterId> {
 
 pub(crate) fn name(consensus: &Consensus, master: MasterId) -> String {
     // Only for messages, and apply has verified it.
-    master_name(consensus.tables().master_list().and_then(|signed| signed.peek().ok()).as_ref(), master)
+    master_name(
+        consensus.tables().master_list().and_then(|signed| signed.peek().ok()).as_ref(),
+        master,
+    )
 }
 
 /// Packs travel on the connection for snapshots, so that no proposal waits behind one.
-pub(crate) async fn ask(local: &Local, to: MasterId, call: FilesCall) -> Result<FilesReply, NoReply> {
+pub(crate) async fn ask(
+    local: &Local,
+    to: MasterId,
+    call: FilesCall,
+) -> Result<FilesReply, NoReply> {
     let (channel, within) = match call {
         FilesCall::Inventory | FilesCall::Offer { .. } => (Channel::Work, ANSWER_WITHIN),
         FilesCall::Pack { .. } | FilesCall::Read { .. } => (Channel::Snapshot, PART_WITHIN),
@@ -57,6 +64,8 @@ pub(crate) async fn inventory(local: &Local, of: MasterId) -> Option<(MasterId, 
     if of == local.consensus.id() {
         return Some((of, local.inventory().await));
     }
-    let Ok(FilesReply::Inventory(inventory)) = ask(local, of, FilesCall::Inventory).await else { return None };
+    let Ok(FilesReply::Inventory(inventory)) = ask(local, of, FilesCall::Inventory).await else {
+        return None;
+    };
     Some((of, inventory))
 }

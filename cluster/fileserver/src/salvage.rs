@@ -1,7 +1,9 @@
-//! Revisions on a master that carries the truth on alone, after a restore or a recovery. The master is stopped; all calls block.
+//! Revisions on a master that carries the truth on alone, after a restore or a recovery. The master
+//! is stopped; all calls block.
 //!
-//! The log may name revisions that only lost disks had. What a copy of another survivor's repositories or a corrupt one still has
-//! is saved; the rest is forgotten, so that every usable revision is whole again.
+//! The log may name revisions that only lost disks had. What a copy of another survivor's
+//! repositories or a corrupt one still has is saved; the rest is forgotten, so that every usable
+//! revision is whole again.
 
 use crate::local::{Repositories, spool};
 use saltern_repository::{GitRepository, Repository, RepositoryError};
@@ -47,11 +49,14 @@ pub struct Wanted {
 impl Wanted {
     /// Of `tables`.
     pub fn of(tables: &Tables) -> Self {
-        let usable = TreeKind::ALL.into_iter().flat_map(|tree| std::iter::repeat(tree).zip(tables.usable(tree)));
+        let usable = TreeKind::ALL
+            .into_iter()
+            .flat_map(|tree| std::iter::repeat(tree).zip(tables.usable(tree)));
         Self { usable: usable.collect(), environments: tables.environments() }
     }
 
-    /// Brings what `data_dir` lacks from `copies` of other masters' directories of repositories, and says what is still missing.
+    /// Brings what `data_dir` lacks from `copies` of other masters' directories of repositories,
+    /// and says what is still missing.
     pub fn gather(self, data_dir: &Path, copies: &[PathBuf]) -> Result<Losses, RepositoryError> {
         let mut lost = self.usable.clone();
         for tree in TreeKind::ALL {
@@ -62,12 +67,17 @@ impl Wanted {
                 GitRepository::open(&aside).reset()?;
                 std::fs::rename(&path, &aside)?;
             }
-            for source in copies.iter().map(|copy| copy.join(format!("{tree}.git"))).chain([aside]) {
+            for source in copies.iter().map(|copy| copy.join(format!("{tree}.git"))).chain([aside])
+            {
                 let source = GitRepository::open(source);
                 let offered = &source.held()? - &own.held()?;
-                for commit in offered.into_iter().filter(|commit| self.usable.contains(&(tree, *commit))) {
+                for commit in
+                    offered.into_iter().filter(|commit| self.usable.contains(&(tree, *commit)))
+                {
                     // Any other error means that this copy of the revision is damaged.
-                    if let Err(error @ RepositoryError::Io(_)) = copy(&source, &own, commit, data_dir) {
+                    if let Err(error @ RepositoryError::Io(_)) =
+                        copy(&source, &own, commit, data_dir)
+                    {
                         return Err(error);
                     }
                 }
@@ -79,7 +89,12 @@ impl Wanted {
     }
 }
 
-fn copy(from: &dyn Repository, to: &dyn Repository, commit: ObjectId, data_dir: &Path) -> Result<(), RepositoryError> {
+fn copy(
+    from: &dyn Repository,
+    to: &dyn Repository,
+    commit: ObjectId,
+    data_dir: &Path,
+) -> Result<(), RepositoryError> {
     let without = |have: &[ObjectId]| {
         let mut pack = spool(data_dir);
         from.pack(&[commit], have, &mut pack)?;
@@ -91,7 +106,8 @@ fn copy(from: &dyn Repository, to: &dyn Repository, commit: ObjectId, data_dir: 
     without(&Vec::from_iter(to.held()?)).or_else(|_| without(&[]))
 }
 
-/// The revisions that the truth names and the disk lacks. Its `Display` is lines for the operator; none without files.
+/// The revisions that the truth names and the disk lacks. Its `Display` is lines for the operator;
+/// none without files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Losses {
     wanted: Wanted,
@@ -99,13 +115,24 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// The entries that carry the log on. Lost revisions go first: the master serves as soon as `force_new_cluster` is applied.
+    /// The entries that carry the log on. Lost revisions go first: the master serves as soon as
+    /// `force_new_cluster` is applied.
     pub fn entries(&self, force_new_cluster: Proposal) -> Vec<Proposal> {
         if self.lost.is_empty() {
             return vec![force_new_cluster];
         }
-        let command = Command::Files(FilesCommand::Forget { lost: self.lost.iter().copied().collect() });
-        vec![Proposal { request: None, by: force_new_cluster.by, stamp: force_new_cluster.stamp, command, actor: None }, force_new_cluster]
+        let command =
+            Command::Files(FilesCommand::Forget { lost: self.lost.iter().copied().collect() });
+        vec![
+            Proposal {
+                request: None,
+                by: force_new_cluster.by,
+                stamp: force_new_cluster.stamp,
+                command,
+                actor: None,
+            },
+            force_new_cluster,
+        ]
     }
 }
 
@@ -113,12 +140,17 @@ impl fmt::Display for Losses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let usable = self.wanted.usable.len();
         if usable > 0 {
-            writeln!(f, "files, pillar   {} of {usable} revisions are whole", usable - self.lost.len())?;
+            writeln!(
+                f,
+                "files, pillar   {} of {usable} revisions are whole",
+                usable - self.lost.len()
+            )?;
         }
         for record in &self.wanted.environments {
             let EnvironmentRecord { tree, name, current, .. } = record;
             let lost = format!("{tree}/{name} lost its revision {}", current.commit.short());
-            match record.revisions().find(|revision| !self.lost.contains(&(*tree, revision.commit))) {
+            match record.revisions().find(|revision| !self.lost.contains(&(*tree, revision.commit)))
+            {
                 Some(whole) if whole == current => {}
                 Some(whole) => {
                     writeln!(

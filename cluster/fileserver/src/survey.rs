@@ -1,4 +1,5 @@
-//! Which master has which usable revision, asked at one moment. Like presence, it is never in the log: a disk can be lost.
+//! Which master has which usable revision, asked at one moment. Like presence, it is never in the
+//! log: a disk can be lost.
 
 use crate::local::Local;
 use crate::peers;
@@ -50,8 +51,8 @@ impl Survey {
         self.answers.get(&master).map(|answer| answer.held.contains(&(tree, commit)))
     }
 
-    /// How `master` stands; `None` if it did not answer, or the cluster has no files. An earlier revision that is lost counts
-    /// only while an open job names it.
+    /// How `master` stands; `None` if it did not answer, or the cluster has no files. An earlier
+    /// revision that is lost counts only while an open job names it.
     pub fn status(&self, master: MasterId) -> Option<FilesStatus> {
         let answer = self.answers.get(&master)?;
         let mut lacking = &self.usable - &answer.held;
@@ -59,13 +60,19 @@ impl Survey {
         let lost = lacking.iter().filter(|revision| self.is_lost(revision));
         let trouble = answer.trouble.clone().filter(|_| !lacking.is_empty());
         let problems = answer.problems.clone();
-        Some(FilesStatus { missing: lacking.len() as u64, lost: lost.count() as u64, error: trouble, problems })
+        Some(FilesStatus {
+            missing: lacking.len() as u64,
+            lost: lost.count() as u64,
+            error: trouble,
+            problems,
+        })
     }
 
-    /// Whether `master` may lack a revision that another one has. One that all lack does not count: waiting for it would block
-    /// every change of the voters.
+    /// Whether `master` may lack a revision that another one has. One that all lack does not count:
+    /// waiting for it would block every change of the voters.
     pub fn lags(&self, master: MasterId) -> bool {
-        !self.usable.is_empty() && self.status(master).is_none_or(|status| status.missing > status.lost)
+        !self.usable.is_empty()
+            && self.status(master).is_none_or(|status| status.missing > status.lost)
     }
 
     /// How many usable revisions no answering master has.
@@ -75,7 +82,11 @@ impl Survey {
 
     /// The environments whose current revision no answering master has, as `TREE/NAME`.
     pub fn lost_environments(&self) -> Vec<&str> {
-        self.current.iter().filter(|(_, revision)| self.is_lost(revision)).map(|(name, _)| name.as_str()).collect()
+        self.current
+            .iter()
+            .filter(|(_, revision)| self.is_lost(revision))
+            .map(|(name, _)| name.as_str())
+            .collect()
     }
 
     fn is_lost(&self, revision: &(TreeKind, ObjectId)) -> bool {
@@ -103,10 +114,9 @@ mod tests {
 
     /// Returns a survey of two usable revisions, in which masters 1, 2, ... hold these.
     fn survey(held: &[&[(TreeKind, ObjectId)]]) -> Survey {
-        let answers = held.iter().map(|held| Answer {
-            held: held.iter().copied().collect(),
-            ..Answer::default()
-        });
+        let answers = held
+            .iter()
+            .map(|held| Answer { held: held.iter().copied().collect(), ..Answer::default() });
         Survey {
             usable: [CURRENT, EARLIER].into(),
             current: [("files/base".to_owned(), CURRENT)].into(),

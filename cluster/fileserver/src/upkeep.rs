@@ -1,7 +1,9 @@
-//! Keeps a repository small and sound: releases what is not usable, collects garbage, and replaces a repository that is corrupt.
+//! Keeps a repository small and sound: releases what is not usable, collects garbage, and replaces
+//! a repository that is corrupt.
 //!
-//! **Invariants.** An offered revision is released only when the applied log has passed the end of its offer: from there on apply
-//! refuses its proposal. A restart forgets offers, so everything stays until those from before it have ended.
+//! **Invariants.** An offered revision is released only when the applied log has passed the end of
+//! its offer: from there on apply refuses its proposal. A restart forgets offers, so everything
+//! stays until those from before it have ended.
 
 use crate::local::{Local, OFFER_LASTS, Repositories};
 use crate::peers;
@@ -24,7 +26,8 @@ const COLLECT_REST_FACTOR: u32 = 100;
 /// Growth after which garbage is collected although nothing was released, in bytes.
 const GROWTH_BYTES: u64 = REPOSITORY_BYTES_MAX / 10;
 
-/// Time between two verifications without a suspicion: a copy that has rotted unread must not be counted on.
+/// Time between two verifications without a suspicion: a copy that has rotted unread must not be
+/// counted on.
 const VERIFY_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// After a verification, the next one waits so many times as long as it took.
@@ -55,7 +58,8 @@ async fn clean_all(local: &Local) {
     }
 }
 
-/// Collects garbage rarely: a collection rewrites the whole repository, and pushes to this master wait for it.
+/// Collects garbage rarely: a collection rewrites the whole repository, and pushes to this master
+/// wait for it.
 struct Collector {
     /// On the monotonic clock.
     not_before: Duration,
@@ -77,7 +81,9 @@ impl Collector {
             self.size_bytes = size_bytes.min(REPOSITORY_BYTES_MAX / 2);
         }
         // Refused pushes leave objects too, without any release.
-        let due = self.released || size_bytes > self.size_bytes + GROWTH_BYTES || local.state.borrow().wants_collection;
+        let due = self.released
+            || size_bytes > self.size_bytes + GROWTH_BYTES
+            || local.state.borrow().wants_collection;
         if !due {
             return Ok(());
         }
@@ -89,7 +95,8 @@ impl Collector {
         let Ok(_no_write) = local.collecting.try_write() else { return Ok(()) };
         let began = now();
         let collected = local.with(|repository| repository.collect()).await;
-        self.not_before = now() + COLLECT_EVERY.max(now().saturating_sub(began) * COLLECT_REST_FACTOR);
+        self.not_before =
+            now() + COLLECT_EVERY.max(now().saturating_sub(began) * COLLECT_REST_FACTOR);
         collected?;
         local.state.send_modify(|state| {
             state.collections += 1;
@@ -116,7 +123,11 @@ async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, Reposit
     if unwanted.is_empty() || applied <= not_before || local.state.borrow().fetching {
         return Ok(false);
     }
-    local.with(move |repository| unwanted.into_iter().try_for_each(|commit| repository.release(commit))).await?;
+    local
+        .with(move |repository| {
+            unwanted.into_iter().try_for_each(|commit| repository.release(commit))
+        })
+        .await?;
     local.held().await.map(|_| true)
 }
 
@@ -129,7 +140,9 @@ async fn verify_all(local: &Local) {
         match verified {
             Ok(()) => {}
             Err(RepositoryError::Corrupt(cause)) => replace(local, &cause).await,
-            Err(error) => tracing::warn!(tree = %local.tree, %error, "the repository was not verified"),
+            Err(error) => {
+                tracing::warn!(tree = %local.tree, %error, "the repository was not verified")
+            }
         }
         tokio::time::sleep((took * VERIFY_REST_FACTOR).max(LOOK_EVERY)).await;
         // Suspicion or not, it is time for the next one.
@@ -140,7 +153,8 @@ async fn verify_all(local: &Local) {
 /// Throws a corrupt repository away, as soon as other masters hold all that is usable in it.
 async fn replace(local: &Local, cause: &str) {
     let cause = format!(
-        "{} is corrupt ({cause}). It is fetched anew once other masters have its revisions; if none has, move it away and push again",
+        "{} is corrupt ({cause}). It is fetched anew once other masters have its revisions; \
+         if none has, move it away and push again",
         Repositories::path(&local.data_dir, local.tree).display()
     );
     tracing::error!("{cause}");
@@ -151,7 +165,9 @@ async fn replace(local: &Local, cause: &str) {
         if is_dispensable(local).await {
             match local.with(|repository| repository.reset()).await {
                 Ok(()) => break,
-                Err(error) => tracing::error!(tree = %local.tree, %error, "the corrupt repository was not removed"),
+                Err(error) => {
+                    tracing::error!(tree = %local.tree, %error, "the corrupt repository was not removed")
+                }
             }
         } else if local.consensus.clock().monotonic() >= next_repair {
             if repair(local).await.is_ok() {
@@ -172,7 +188,8 @@ async fn replace(local: &Local, cause: &str) {
     local.wanted.notify_one();
 }
 
-/// Verifies again without the garbage: the damage may be there, or have been a passing error. A collection that fails deletes nothing.
+/// Verifies again without the garbage: the damage may be there, or have been a passing error. A
+/// collection that fails deletes nothing.
 async fn repair(local: &Local) -> Result<(), RepositoryError> {
     if local.with(|repository| repository.size_bytes()).await? <= local.room_bytes()
         && let Ok(_no_write) = local.collecting.try_write()
@@ -191,7 +208,8 @@ async fn is_dispensable(local: &Local) -> bool {
     if let Ok(held) = local.held().await {
         only_here.retain(|commit| held.contains(commit));
     }
-    let asked = peers::others(&local.consensus).into_iter().map(|master| peers::inventory(local, master));
+    let asked =
+        peers::others(&local.consensus).into_iter().map(|master| peers::inventory(local, master));
     for (_, inventory) in join_all(asked).await.into_iter().flatten() {
         only_here.retain(|commit| !inventory.held.contains(commit));
     }

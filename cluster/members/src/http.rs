@@ -25,7 +25,8 @@ pub async fn post_json(
     request_id: Option<RequestId>,
     body: &impl Serialize,
 ) -> io::Result<(StatusCode, Bytes)> {
-    let mut builder = Request::post(path).header(HOST, host).header(CONTENT_TYPE, "application/json");
+    let mut builder =
+        Request::post(path).header(HOST, host).header(CONTENT_TYPE, "application/json");
     if let Some(id) = request_id {
         builder = builder.header(REQUEST_HEADER, id.to_string());
     }

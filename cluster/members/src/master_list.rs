@@ -1,14 +1,15 @@
 //! A new master list: decided on, signed by a majority, put in place.
 //!
-//! **Invariants.** A master list that was decided on is signed and put in place by whichever comes first: the master that wanted it, or
-//! the leader's next sweep if that one died on the way. Until then no other one can be decided on.
+//! **Invariants.** A master list that was decided on is signed and put in place by whichever comes
+//! first: the master that wanted it, or the leader's next sweep if that one died on the way. Until
+//! then no other one can be decided on.
 
 use saltern_consensus::ca::Unsigned;
+use saltern_consensus::handle::{ProposeError, ProposeRequest};
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
-use saltern_consensus::handle::{ProposeError, ProposeRequest};
 use saltern_store::StoreError;
-use saltern_store::command::{Command, MasterCommand, CommandError};
+use saltern_store::command::{Command, CommandError, MasterCommand};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
 use saltern_wire::api::ApiError;
@@ -58,13 +59,15 @@ pub(crate) async fn place(
 /// Has the master list signed that was decided on, if one waits for it, and puts it in place.
 pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
     let Some(planned) = replica.tables().planned_master_list()? else { return Ok(()) };
-    let is_over = || Ok::<_, PlaceError>(replica.tables().planned_master_list()?.as_ref() != Some(&planned));
-    let signature = match replica.sign(&Signable::MasterList(planned.generation, planned.version)).await {
-        Ok(signature) => signature,
-        // Another master has put it in place.
-        Err(_) if is_over()? => return Ok(()),
-        Err(error) => return Err(error.into()),
-    };
+    let is_over =
+        || Ok::<_, PlaceError>(replica.tables().planned_master_list()?.as_ref() != Some(&planned));
+    let signature =
+        match replica.sign(&Signable::MasterList(planned.generation, planned.version)).await {
+            Ok(signature) => signature,
+            // Another master has put it in place.
+            Err(_) if is_over()? => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
     let master_list = saltern_wire::crypto::Signed::with(&planned, signature);
     let command = Command::Master(MasterCommand::MasterList { master_list });
     match replica.propose(ProposeRequest::control(command)).await?.applied {

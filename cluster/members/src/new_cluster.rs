@@ -1,7 +1,8 @@
-//! One master carries a truth on alone, under a higher generation: after a restore, and after the others were lost for good.
+//! One master carries a truth on alone, under a higher generation: after a restore, and after the
+//! others were lost for good.
 //!
-//! What both have in common stands here: the credentials of that master, the master list that names it alone, and the command
-//! that puts it in place. Everything is made before anything is written.
+//! What both have in common stands here: the credentials of that master, the master list that names
+//! it alone, and the command that puts it in place. Everything is made before anything is written.
 
 use crate::bootstrap::WEIGHT_ORDINARY;
 use saltern_config::Config;
@@ -42,13 +43,18 @@ pub struct NewCluster {
     pub state_secret: Zeroizing<[u8; 32]>,
     /// The secrets of the truth, which the new state secret has to open.
     pub secrets: Vec<SealedSecret>,
-    /// The wall clock: the truth's time jumps there, so that no job gets a name that an earlier one had.
+    /// The wall clock: the truth's time jumps there, so that no job gets a name that an earlier one
+    /// had.
     pub now: LogicalTime,
 }
 
 impl NewCluster {
     /// The credentials of the master, and the proposal that its log gets.
-    pub fn prepare(self, config: &Config, entropy: &dyn Entropy) -> Result<(Credentials, Proposal), PkiError> {
+    pub fn prepare(
+        self,
+        config: &Config,
+        entropy: &dyn Entropy,
+    ) -> Result<(Credentials, Proposal), PkiError> {
         let Self {
             cluster,
             succeeds,
@@ -79,7 +85,8 @@ impl NewCluster {
             role: Role::Voter,
         };
         let masters = vec![record];
-        let master_list = MasterList { cluster, generation, version: 1, masters, succeeds, retired: Vec::new() };
+        let master_list =
+            MasterList { cluster, generation, version: 1, masters, succeeds, retired: Vec::new() };
         let master_list = authority.sign_master_list(&master_list);
         let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints)?;
         let force_new_cluster = MasterCommand::ForceNewCluster {
@@ -120,7 +127,8 @@ impl NewCluster {
     }
 }
 
-/// Whether `master_list` is one that a [`NewCluster`] made for `master`: it names that one alone, and is not a first one.
+/// Whether `master_list` is one that a [`NewCluster`] made for `master`: it names that one alone,
+/// and is not a first one.
 pub fn is_alone(master_list: &MasterList, master: MasterId) -> bool {
     let [only] = master_list.masters.as_slice() else { return false };
     only.id == master && master_list.version == 1 && master_list.generation > 1

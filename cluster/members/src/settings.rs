@@ -1,22 +1,25 @@
 //! Changes to cluster settings, from `saltern config set` and from a master's configuration.
 //!
-//! A few cluster settings, such as `auto_accept` and `keep_jobs_seconds`, are also keys of `master.yaml`. The cluster has only
-//! one value for each, so the two sources need a rule: **the operator's latest action wins**.
+//! A few cluster settings, such as `auto_accept` and `keep_jobs_seconds`, are also keys of
+//! `master.yaml`. The cluster has only one value for each, so the two sources need a rule: **the
+//! operator's latest action wins**.
 //!
-//! - A master that starts with a new or edited key writes the value to the cluster. It finds out what was edited from a file
-//!   in its data directory, which holds the values that it has applied before.
-//! - A later `saltern config set` overrides the key, and a restart does not undo that. The master then warns in its log, and
-//!   `saltern doctor` reports the key until it is corrected.
-//! - `auto_accept` errs on the side of off. `false` is applied at every start, and so is the removal of `true`. The master
-//!   accepts no connection from a minion until then. `true` is applied only if it is an edit: a new master that joins with an
-//!   old file does not turn the setting back on.
+//! - A master that starts with a new or edited key writes the value to the cluster. It finds out
+//!   what was edited from a file in its data directory, which holds the values that it has applied
+//!   before.
+//! - A later `saltern config set` overrides the key, and a restart does not undo that. The master
+//!   then warns in its log, and `saltern doctor` reports the key until it is corrected.
+//! - `auto_accept` errs on the side of off. `false` is applied at every start, and so is the
+//!   removal of `true`. The master accepts no connection from a minion until then. `true` is
+//!   applied only if it is an edit: a new master that joins with an old file does not turn the
+//!   setting back on.
 //!
 //! ADR 57 explains why a master does not refuse to start instead.
 
 use crate::regions::duty;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use saltern_consensus::handle::{ProposeRequest, Consensus};
+use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::Value;
 use saltern_wire::io::{Address, Disk, Link, Listener, TransportError};
@@ -28,7 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The file in the data directory that holds the configured values that this master has applied, as a JSON object.
+/// The file in the data directory that holds the configured values that this master has applied, as
+/// a JSON object.
 pub(crate) const APPLIED_FILE: &str = "applied-settings.json";
 
 /// The largest such file that is read, in bytes. It holds a handful of short values.
@@ -37,10 +41,12 @@ const APPLIED_BYTES_MAX: u64 = 64 * 1024;
 /// How long one attempt waits for a majority to confirm that this master's settings are current.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause before the next attempt while there is no quorum. It is short because minions may be waiting.
+/// The pause before the next attempt while there is no quorum. It is short because minions may be
+/// waiting.
 const RETRY_WITHOUT_QUORUM: Duration = Duration::from_millis(50);
 
-/// The pause before a rejected value is tried again. A profile, for example, fits only once the round trips are measured.
+/// The pause before a rejected value is tried again. A profile, for example, fits only once the
+/// round trips are measured.
 const RETRY_REJECTED: Duration = Duration::from_secs(5);
 
 const AUTO_ACCEPT: &str = "auto_accept";
@@ -56,33 +62,49 @@ pub enum InvalidSetting {
     Unsuitable(String),
 }
 
-/// Checks a new value against what this master knows of the cluster, and returns the commands that set it, in order.
+/// Checks a new value against what this master knows of the cluster, and returns the commands that
+/// set it, in order.
 ///
-/// There are two commands when `profile` becomes `auto` and the round trips are measured: the second one sets `timing`.
-pub fn plan_change(consensus: &Consensus, name: &str, value: &Value) -> Result<Vec<Command>, InvalidSetting> {
+/// There are two commands when `profile` becomes `auto` and the round trips are measured: the
+/// second one sets `timing`.
+pub fn plan_change(
+    consensus: &Consensus,
+    name: &str,
+    value: &Value,
+) -> Result<Vec<Command>, InvalidSetting> {
     let changed = consensus.tables().settings().with(name, value)?;
-    let set = |name: &str, value: Value| Command::Settings(SettingsCommand::Set { name: name.into(), value });
+    let set = |name: &str, value: Value| {
+        Command::Settings(SettingsCommand::Set { name: name.into(), value })
+    };
     let mut commands = vec![set(name, value.clone())];
 
-    let Some(master_list) = consensus.tables().master_list().and_then(|signed| signed.peek().ok()) else {
+    let Some(master_list) = consensus.tables().master_list().and_then(|signed| signed.peek().ok())
+    else {
         return Ok(commands);
     };
     match name {
         "timing" => {
-            let reason = "the timing follows the setting profile: set that to auto, lan, metro or geo";
+            let reason =
+                "the timing follows the setting profile: set that to auto, lan, metro or geo";
             return Err(InvalidSetting::Unsuitable(reason.into()));
         }
         "profile" => match changed.profile.fixed() {
             Some(profile) => duty::check_profile(consensus, &master_list, profile)
                 .map_err(|unfit| InvalidSetting::Unsuitable(unfit.to_string()))?,
-            None => commands.extend(duty::measured_profile(consensus, &master_list).map(|fits| set("timing", json!(fits)))),
+            None => commands.extend(
+                duty::measured_profile(consensus, &master_list)
+                    .map(|fits| set("timing", json!(fits))),
+            ),
         },
         "preferred_region" => {
-            let regions: BTreeSet<&str> = master_list.masters.iter().map(|master| master.region.as_str()).collect();
+            let regions: BTreeSet<&str> =
+                master_list.masters.iter().map(|master| master.region.as_str()).collect();
             let region = changed.preferred_region.as_str();
             if !region.is_empty() && !regions.contains(region) {
                 let known = Vec::from_iter(regions).join(", ");
-                let reason = format!("no master is in the region {region:?}; there are {known}, and \"\" for none");
+                let reason = format!(
+                    "no master is in the region {region:?}; there are {known}, and \"\" for none"
+                );
                 return Err(InvalidSetting::Unsuitable(reason));
             }
         }
@@ -91,7 +113,8 @@ pub fn plan_change(consensus: &Consensus, name: &str, value: &Value) -> Result<V
     Ok(commands)
 }
 
-/// Returns the values that a starting master must write to the cluster, given those that it has `applied` before.
+/// Returns the values that a starting master must write to the cluster, given those that it has
+/// `applied` before.
 fn changes(configured: &ConfiguredSettings, applied: &ConfiguredSettings) -> ConfiguredSettings {
     let mut changes = configured.clone();
     changes.retain(|name, value| applied.get(name) != Some(value));
@@ -106,10 +129,12 @@ fn changes(configured: &ConfiguredSettings, applied: &ConfiguredSettings) -> Con
     changes
 }
 
-/// Returns the content of [`APPLIED_FILE`] for a data directory that `init`, `join` or `restore` creates, or `None` if it needs none.
+/// Returns the content of [`APPLIED_FILE`] for a data directory that `init`, `join` or `restore`
+/// creates, or `None` if it needs none.
 ///
-/// `auto_accept: true` counts as applied from the beginning. Otherwise a replaced master would reopen a cluster that an operator has
-/// closed, and removing the key between `init` and the first start would leave the new cluster open.
+/// `auto_accept: true` counts as applied from the beginning. Otherwise a replaced master would
+/// reopen a cluster that an operator has closed, and removing the key between `init` and the first
+/// start would leave the new cluster open.
 pub(crate) fn initial_record(configured: &ConfiguredSettings) -> Option<String> {
     let is_on = configured.get(AUTO_ACCEPT) == Some(&json!(true));
     is_on.then(|| json!({ AUTO_ACCEPT: true }).to_string())
@@ -137,24 +162,35 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// Compares `configured` with what this master has applied before. Without a readable record, every key counts as new.
+    /// Compares `configured` with what this master has applied before. Without a readable record,
+    /// every key counts as new.
     pub fn new(configured: ConfiguredSettings, disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
         let path = data_dir.join(APPLIED_FILE);
         let record = disk.read(&path, APPLIED_BYTES_MAX).ok().flatten();
-        let applied = record.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let applied =
+            record.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
         let pending = changes(&configured, &applied);
 
-        let applier = Self { configured, applied, pending, minions_allowed: CancellationToken::new(), disk, path };
+        let applier = Self {
+            configured,
+            applied,
+            pending,
+            minions_allowed: CancellationToken::new(),
+            disk,
+            path,
+        };
         applier.allow_minions_if_safe();
         applier
     }
 
-    /// Wraps the listener for minions, so that it turns them away while `auto_accept` may still be on against the configuration.
+    /// Wraps the listener for minions, so that it turns them away while `auto_accept` may still be
+    /// on against the configuration.
     pub fn guard(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         Box::new(GuardedListener { listener, minions_allowed: self.minions_allowed.clone() })
     }
 
-    /// Warns of configured values that the cluster overrides, and writes the pending values. Waits for a quorum.
+    /// Warns of configured values that the cluster overrides, and writes the pending values. Waits
+    /// for a quorum.
     pub async fn run(mut self, consensus: Consensus) {
         if self.configured.is_empty() && self.applied.is_empty() {
             return;
@@ -196,9 +232,12 @@ impl Applier {
         let mut applied = self.configured.clone();
         applied.retain(|name, _| !self.pending.contains_key(name));
 
-        // If the master stops now, its next start must still notice that `auto_accept: true` was removed.
+        // If the master stops now, its next start must still notice that `auto_accept: true` was
+        // removed.
         if self.pending.contains_key(AUTO_ACCEPT) {
-            applied.extend(self.applied.get(AUTO_ACCEPT).map(|value| (AUTO_ACCEPT.to_owned(), value.clone())));
+            applied.extend(
+                self.applied.get(AUTO_ACCEPT).map(|value| (AUTO_ACCEPT.to_owned(), value.clone())),
+            );
         }
         if applied == self.applied {
             return;
@@ -213,7 +252,8 @@ impl Applier {
     }
 }
 
-/// Tries to set `name` until the cluster has `value`, or until an operator has set it to something else.
+/// Tries to set `name` until the cluster has `value`, or until an operator has set it to something
+/// else.
 async fn write(consensus: &Consensus, name: &str, value: &Value) {
     let current = || consensus.tables().settings().get(name);
     let before = current();
@@ -232,7 +272,10 @@ async fn write(consensus: &Consensus, name: &str, value: &Value) {
             Err(NotWritten::Rejected(reason)) => {
                 if !is_logged {
                     is_logged = true;
-                    tracing::error!("`{name}: {value}` in this master's configuration is not in effect yet: {reason}");
+                    tracing::error!(
+                        "`{name}: {value}` in this master's configuration is not in effect yet: \
+                         {reason}"
+                    );
                 }
                 tokio::time::sleep(RETRY_REJECTED).await;
             }
@@ -243,21 +286,28 @@ async fn write(consensus: &Consensus, name: &str, value: &Value) {
 
 /// Waits until this master has applied everything that the cluster has acknowledged.
 async fn confirm(consensus: &Consensus) {
-    while consensus.confirm(CONFIRM_TIMEOUT).await.is_err() || consensus.tables().cluster().is_none() {
+    while consensus.confirm(CONFIRM_TIMEOUT).await.is_err()
+        || consensus.tables().cluster().is_none()
+    {
         tokio::time::sleep(RETRY_WITHOUT_QUORUM).await;
     }
 }
 
 async fn try_write(consensus: &Consensus, name: &str, value: &Value) -> Result<(), NotWritten> {
-    let commands = plan_change(consensus, name, value).map_err(|error| NotWritten::Rejected(error.to_string()))?;
+    let commands = plan_change(consensus, name, value)
+        .map_err(|error| NotWritten::Rejected(error.to_string()))?;
     for command in commands {
-        let committed = consensus.propose(ProposeRequest::control(command)).await.map_err(|_| NotWritten::Unavailable)?;
+        let committed = consensus
+            .propose(ProposeRequest::control(command))
+            .await
+            .map_err(|_| NotWritten::Unavailable)?;
         committed.applied.map_err(|refused| NotWritten::Rejected(refused.to_string()))?;
     }
     Ok(())
 }
 
-/// A listener that closes every connection until minions are allowed. A minion then tries another master, or tries again.
+/// A listener that closes every connection until minions are allowed. A minion then tries another
+/// master, or tries again.
 struct GuardedListener {
     listener: Box<dyn Listener>,
     minions_allowed: CancellationToken,
@@ -311,7 +361,8 @@ mod tests {
     #[test]
     fn a_new_master_does_not_turn_auto_accept_on_but_notices_its_removal() {
         let configured = ConfiguredSettings::from([(AUTO_ACCEPT.to_owned(), json!(true))]);
-        let record: Value = serde_json::from_str(&initial_record(&configured).expect("a record")).expect("JSON");
+        let record: Value =
+            serde_json::from_str(&initial_record(&configured).expect("a record")).expect("JSON");
 
         check(record.clone(), json!(configured), json!({}));
         check(record, json!({}), json!({"auto_accept": false}));

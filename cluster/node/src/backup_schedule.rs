@@ -1,4 +1,5 @@
-//! Backups that a master makes by itself, into a directory of its own, of which the newest few stay.
+//! Backups that a master makes by itself, into a directory of its own, of which the newest few
+//! stay.
 //!
 //! ```text
 //!   <backup_dir>/saltern-<cluster>-<revision, 20 digits>.archive      whole ones, by age
@@ -6,12 +7,13 @@
 //!   <backup_dir>/.saltern-….part                                      one under way, or left by a crash
 //! ```
 //!
-//! **Invariants.** A file has its name only once it is whole and on the disk. An older one is removed only after a newer one has
-//! its name, and only files that are named like ours. A master that cannot confirm that it is current writes nothing: a
-//! backup never holds less than what was acknowledged when it began.
+//! **Invariants.** A file has its name only once it is whole and on the disk. An older one is
+//! removed only after a newer one has its name, and only files that are named like ours. A master
+//! that cannot confirm that it is current writes nothing: a backup never holds less than what was
+//! acknowledged when it began.
 //!
-//! Every master that has a `backup_dir` writes its own: nothing here depends on who leads, so that one which is named in
-//! one configuration goes on through every election.
+//! Every master that has a `backup_dir` writes its own: nothing here depends on who leads, so that
+//! one which is named in one configuration goes on through every election.
 
 use crate::node::Node;
 use parking_lot::Mutex;
@@ -44,8 +46,8 @@ const SUFFIX: &str = ".archive";
 const LACKS: &str = "-lacks-";
 
 /// What operators are told of such a one.
-const LACKS_FILES: &str =
-    "it was written without the files of an environment, which are lost or corrupt: see `saltern doctor`";
+const LACKS_FILES: &str = "it was written without the files of an environment, \
+                           which are lost or corrupt: see `saltern doctor`";
 
 /// Why a scheduled backup was not made.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +66,9 @@ impl BackupError {
     /// Returns the message for operators. `directory` is the configured `backup_dir`.
     fn explain(&self, directory: &Path) -> String {
         match self {
-            Self::File { path, source } => format!("{}: {}", path.display(), explain_write_error(directory, source)),
+            Self::File { path, source } => {
+                format!("{}: {}", path.display(), explain_write_error(directory, source))
+            }
             Self::Archive(_) | Self::Stale(_) | Self::Ended(_) => self.to_string(),
         }
     }
@@ -106,17 +110,25 @@ impl BackupSchedule {
     }
 
     async fn make_all(&self, files: Files, credentials: Arc<Credentials>) {
-        // One that an earlier process wrote counts: a master that restarts often does not write more often.
-        let age = newest(&self.plan.dir, credentials.cluster).ok().flatten().map(|found| self.age(found.modified));
+        // One that an earlier process wrote counts: a master that restarts often does not write
+        // more often.
+        let age = newest(&self.plan.dir, credentials.cluster)
+            .ok()
+            .flatten()
+            .map(|found| self.age(found.modified));
         tokio::time::sleep(self.plan.every.saturating_sub(age.unwrap_or(Duration::MAX))).await;
         loop {
             let pause = match self.make(&files, &credentials).await {
                 Ok(written) => {
                     tracing::info!(revision = %written.revision, bytes = written.bytes, "made a backup");
                     let mut came_to = self.came_to.lock();
-                    let lacked = came_to.newest.replace(written).map_or(0, |before| before.environments_lacking);
+                    let lacked = came_to
+                        .newest
+                        .replace(written)
+                        .map_or(0, |before| before.environments_lacking);
                     came_to.finished = Some(self.clock.monotonic());
-                    came_to.failure = (written.environments_lacking > 0).then(|| LACKS_FILES.into());
+                    came_to.failure =
+                        (written.environments_lacking > 0).then(|| LACKS_FILES.into());
                     came_to.made += 1;
                     // A corrupt repository is usually fetched anew by then.
                     if written.environments_lacking > lacked {
@@ -138,13 +150,20 @@ impl BackupSchedule {
         }
     }
 
-    async fn make(&self, files: &Files, credentials: &Arc<Credentials>) -> Result<Written, BackupError> {
+    async fn make(
+        &self,
+        files: &Files,
+        credentials: &Arc<Credentials>,
+    ) -> Result<Written, BackupError> {
         files.consensus().confirm(CONFIRM_TIMEOUT).await.map_err(BackupError::Stale)?;
         let files = files.clone();
         let credentials = Arc::clone(credentials);
         let plan = self.plan.clone();
         let disk_work = files.consensus().group().machine().disk_work().clone();
-        disk_work.run(move || make_one(&plan, &files, &credentials)).await.map_err(BackupError::Ended)?
+        disk_work
+            .run(move || make_one(&plan, &files, &credentials))
+            .await
+            .map_err(BackupError::Ended)?
     }
 
     /// What the backups came to, for operators.
@@ -182,7 +201,11 @@ impl BackupSchedule {
 }
 
 /// Writes one backup, gives it its name, and removes the oldest ones that are too many.
-fn make_one(plan: &BackupPlan, files: &Files, credentials: &Credentials) -> Result<Written, BackupError> {
+fn make_one(
+    plan: &BackupPlan,
+    files: &Files,
+    credentials: &Credentials,
+) -> Result<Written, BackupError> {
     let at = |path: &Path| {
         let path = path.to_path_buf();
         move |source| BackupError::File { path, source }
@@ -207,7 +230,8 @@ fn make_one(plan: &BackupPlan, files: &Files, credentials: &Credentials) -> Resu
     }
     let written = written.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
     file.sync_all().map_err(at(&part))?;
-    let path = plan.dir.join(name(credentials.cluster, written.revision, written.environments_lacking));
+    let path =
+        plan.dir.join(name(credentials.cluster, written.revision, written.environments_lacking));
     std::fs::rename(&part, &path).map_err(at(&path))?;
     File::open(&plan.dir).and_then(|dir| dir.sync_all()).map_err(at(&plan.dir))?;
     let names = kept(&plan.dir, credentials.cluster).map_err(at(&plan.dir))?;
@@ -218,12 +242,15 @@ fn make_one(plan: &BackupPlan, files: &Files, credentials: &Credentials) -> Resu
     Ok(written)
 }
 
-/// Those of `names` before the newest `keep`. One that lacks less than every newer one stays: it may have a last copy.
+/// Those of `names` before the newest `keep`. One that lacks less than every newer one stays: it
+/// may have a last copy.
 fn outdated(names: &[String], keep: usize) -> impl Iterator<Item = &String> {
     let lacking = |name: &str| parse(name).map(|(_, lacking)| lacking);
     let old = names.iter().enumerate().take(names.len().saturating_sub(keep));
-    old.filter(move |(at, name)| names[at + 1..].iter().any(|newer| lacking(newer) <= lacking(name)))
-        .map(|(_, name)| name)
+    old.filter(move |(at, name)| {
+        names[at + 1..].iter().any(|newer| lacking(newer) <= lacking(name))
+    })
+    .map(|(_, name)| name)
 }
 
 fn name(cluster: ClusterId, revision: LogIndex, lacking: u64) -> String {
@@ -245,7 +272,9 @@ fn kept(dir: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
     for entry in std::fs::read_dir(dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let digits = parse(&name).and_then(|(stem, _)| stem.strip_prefix(&prefix));
-        if digits.is_some_and(|digits| digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit())) {
+        if digits.is_some_and(|digits| {
+            digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit())
+        }) {
             names.push(name);
         }
     }
@@ -289,7 +318,13 @@ mod tests {
         ] {
             std::fs::write(home.path().join(name), "x").expect("written");
         }
-        assert_eq!(kept(home.path(), ours).expect("read"), [name(ours, LogIndex(9)), name(ours, LogIndex(100))]);
-        assert_eq!(newest(home.path(), ours).expect("read").map(|found| found.name), Some(name(ours, LogIndex(100))));
+        assert_eq!(
+            kept(home.path(), ours).expect("read"),
+            [name(ours, LogIndex(9)), name(ours, LogIndex(100))]
+        );
+        assert_eq!(
+            newest(home.path(), ours).expect("read").map(|found| found.name),
+            Some(name(ours, LogIndex(100)))
+        );
     }
 }

@@ -1,13 +1,15 @@
-//! What a master does by itself: it looks after the other masters' clocks and health, and, while it leads, lets time pass and
-//! brings the group to what the master list wants ([`saltern_members::membership`]).
+//! What a master does by itself: it looks after the other masters' clocks and health, and, while it
+//! leads, lets time pass and brings the group to what the master list wants
+//! ([`saltern_members::membership`]).
 //!
-//! Every duty is a sweep: it compares what is with what should be and does one harmless step. A step that fails, or is done
-//! by a leader that was deposed meanwhile, is done again by the next sweep.
+//! Every duty is a sweep: it compares what is with what should be and does one harmless step. A
+//! step that fails, or is done by a leader that was deposed meanwhile, is done again by the next
+//! sweep.
 
+use saltern_consensus::handle::{Consensus, Probed, ProposeRequest};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::handle::{Probed, ProposeRequest, Consensus};
 use saltern_fileserver::Files;
 use saltern_members::membership::{leads, progress, secrets, sweep};
 use saltern_store::Check;
@@ -56,8 +58,14 @@ pub fn start(
     tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::reclaim_all(consensus.clone())));
     tasks.spawn(until(stop.clone(), saltern_consensus::level::raise_all(consensus.clone())));
     tasks.spawn(until(stop.clone(), saltern_members::regions::duty::lead_all(consensus.clone())));
-    tasks.spawn(until(stop.clone(), sweep::run(consensus.clone(), files.clone(), Arc::clone(credentials))));
-    tasks.spawn(until(stop.clone(), secrets::keep_current(consensus.clone(), Arc::clone(credentials))));
+    tasks.spawn(until(
+        stop.clone(),
+        sweep::run(consensus.clone(), files.clone(), Arc::clone(credentials)),
+    ));
+    tasks.spawn(until(
+        stop.clone(),
+        secrets::keep_current(consensus.clone(), Arc::clone(credentials)),
+    ));
     tasks.spawn(until(stop.clone(), progress::tell(consensus.clone())));
 }
 
@@ -76,16 +84,28 @@ async fn probe_all(consensus: Consensus, credentials: Arc<Credentials>) {
         others.extend(group.voters.iter().chain(&group.learners));
         others.remove(&consensus.id());
         consensus.retain_probes(&others);
-        futures::future::join_all(others.into_iter().map(|id| probe(&consensus, &credentials, id))).await;
+        futures::future::join_all(others.into_iter().map(|id| probe(&consensus, &credentials, id)))
+            .await;
         consensus.handle_clocks();
         round = round.saturating_add(1);
-        if round < PROBES_FRESH { tokio::time::sleep(PROBE_EVERY_FRESH).await } else { rest(&consensus).await }
+        if round < PROBES_FRESH {
+            tokio::time::sleep(PROBE_EVERY_FRESH).await
+        } else {
+            rest(&consensus).await
+        }
     }
 }
 
-/// The pause between two rounds of probes; short while there is a master that is hardly known: it may be waiting for a vote.
+/// The pause between two rounds of probes; short while there is a master that is hardly known: it
+/// may be waiting for a vote.
 async fn rest(consensus: &Consensus) {
-    let has_new = || consensus.mesh().listed().into_iter().any(|id| id != consensus.id() && consensus.latencies().is_new(id));
+    let has_new = || {
+        consensus
+            .mesh()
+            .listed()
+            .into_iter()
+            .any(|id| id != consensus.id() && consensus.latencies().is_new(id))
+    };
     for _ in 0..PROBE_EVERY.as_millis() / period::IDLE.as_millis() {
         if has_new() {
             return consensus.next_period(PROBE_EVERY_FRESH).await;
@@ -96,7 +116,8 @@ async fn rest(consensus: &Consensus) {
 
 async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
     let before = consensus.clock().monotonic();
-    // On the connection of heartbeats and votes: it is theirs whose round trip decides, and it stands before an election.
+    // On the connection of heartbeats and votes: it is theirs whose round trip decides, and it
+    // stands before an election.
     let reply = consensus.mesh().ask(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
     let after = consensus.clock().monotonic();
     let probed = match reply {

@@ -1,7 +1,7 @@
 //! Why a master does not start, or cannot go on.
 
-use saltern_consensus::raft::GroupError;
 use saltern_consensus::handle::ProposeError;
+use saltern_consensus::raft::GroupError;
 use saltern_store::StoreError;
 use saltern_wire::io::TransportError;
 
@@ -12,7 +12,9 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// An address cannot be used.
-    #[error("cannot listen on {0}; is another master running, or the port used by another program?")]
+    #[error(
+        "cannot listen on {0}; is another master running, or the port used by another program?"
+    )]
     Listen(#[from] TransportError),
     /// Stored bytes are not what was written, found while Raft read them.
     #[error("{0}")]
@@ -38,8 +40,14 @@ impl StartError {
             Self::Store(error) => error.is_disk_full(),
             Self::Listen(TransportError::Address { source, .. }) => StoreError::is_full_io(source),
             // Raft passes the system's error on only as text.
-            Self::Group(GroupError::Stopped(cause)) | Self::Corrupt(cause) => StoreError::says_full(cause),
-            Self::Listen(_) | Self::Group(_) | Self::Found(_) | Self::Refused(_) | Self::MasterList(_) => false,
+            Self::Group(GroupError::Stopped(cause)) | Self::Corrupt(cause) => {
+                StoreError::says_full(cause)
+            }
+            Self::Listen(_)
+            | Self::Group(_)
+            | Self::Found(_)
+            | Self::Refused(_)
+            | Self::MasterList(_) => false,
         }
     }
 
@@ -48,9 +56,14 @@ impl StartError {
         match self {
             Self::Store(error @ StoreError::Corrupt { .. }) => Some(error.to_string()),
             Self::Corrupt(cause) => Some(cause.clone()),
-            // The one beside the credentials was verified when it was read: it is the tables' one that is not valid.
+            // The one beside the credentials was verified when it was read: it is the tables' one
+            // that is not valid.
             Self::MasterList(_) => Some(self.to_string()),
-            Self::Store(_) | Self::Listen(_) | Self::Group(_) | Self::Found(_) | Self::Refused(_) => None,
+            Self::Store(_)
+            | Self::Listen(_)
+            | Self::Group(_)
+            | Self::Found(_)
+            | Self::Refused(_) => None,
         }
     }
 }

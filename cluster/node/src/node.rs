@@ -1,4 +1,5 @@
-//! A master, put together: its parts are started in the order in which they stand on each other, and stopped in reverse.
+//! A master, put together: its parts are started in the order in which they stand on each other,
+//! and stopped in reverse.
 //!
 //! ```text
 //!   log, state, snapshots  ▶  mesh  ▶  raft group  ▶  mesh server  ▶  truth  ▶  duties
@@ -12,6 +13,7 @@ use crate::duties;
 use crate::error::{NodeError, StartError};
 use crate::service::MasterService;
 use saltern_config::pillar::PillarConfig;
+use saltern_consensus::handle::{Consensus, Expelled, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::server::{MeshService, serve};
 use saltern_consensus::mesh::{Mesh, MeshTransport, Places};
 use saltern_consensus::pki::Credentials;
@@ -19,7 +21,6 @@ use saltern_consensus::raft::machine::{DiskWork, Machine};
 use saltern_consensus::raft::{Group, GroupConfig};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::space::{Space, Watched};
-use saltern_consensus::handle::{Expelled, ProposeError, ProposeRequest, Consensus};
 use saltern_delivery::presence::{Presence, PresenceOverMesh};
 use saltern_delivery::sessions::{Parts, Sessions, SharedPublisher, promote};
 use saltern_delivery::submit::Jobs;
@@ -31,19 +32,19 @@ use saltern_members::drill::Drill;
 use saltern_members::drill::undo::{self, Cleanup};
 use saltern_members::membership::change::MemberAdmin;
 use saltern_members::membership::drain;
-use saltern_members::settings::Applier;
 use saltern_members::new_cluster;
+use saltern_members::settings::Applier;
 use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::MasterCredentials;
 use saltern_store::command::{Effect, Proposal};
 use saltern_store::kv::Engine;
-use saltern_store::{FlushBy, StoreHealth, StoreError, Stores};
+use saltern_store::{FlushBy, StoreError, StoreHealth, Stores};
 use saltern_wire::RequestId;
 use saltern_wire::api::member::{MemberAnswer, MemberRequest, TransferAnswer, TransferRequest};
 use saltern_wire::crypto::Signed;
 use saltern_wire::io::{Address, Disk, Io};
-use saltern_wire::master::{MasterList, Endpoints};
+use saltern_wire::master::{Endpoints, MasterList};
 use saltern_wire::settings::ConfiguredSettings;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -53,13 +54,15 @@ use tokio_util::context::TokioContext;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long stopping may take before the process ends anyway: nothing acknowledged depends on an orderly end.
+/// How long stopping may take before the process ends anyway: nothing acknowledged depends on an
+/// orderly end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the bootstrap command may take: the only voter elects itself first.
 const FOUND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often it is looked at whether this master can go on. Meanwhile the store takes no vote and no entry already.
+/// How often it is looked at whether this master can go on. Meanwhile the store takes no vote and
+/// no entry already.
 const FAILURE_WATCH_EVERY: Duration = Duration::from_millis(500);
 
 /// What a node needs to know.
@@ -77,9 +80,11 @@ pub struct NodeConfig {
     pub configured_settings: ConfiguredSettings,
     /// How the room on the disk is watched; not at all on a disk that has no size.
     pub disk_watch: Option<DiskWatch>,
-    /// Its part in drills; the edges are guarded by the same. None in the simulation, which has faults of its own.
+    /// Its part in drills; the edges are guarded by the same. None in the simulation, which has
+    /// faults of its own.
     pub drill: Option<Drill>,
-    /// The newest feature level that it says it knows: that of this build, but where an older one is played.
+    /// The newest feature level that it says it knows: that of this build, but where an older one
+    /// is played.
     pub level: u32,
     /// How it renders pillar.
     pub pillar: PillarConfig,
@@ -110,7 +115,8 @@ pub struct Edges {
     pub group_on: Option<Handle>,
     /// Where sessions and publishing run, if not where everything else does.
     pub sessions_on: Option<Handle>,
-    /// Connections that the transport to minions lets in at one port. Sessions that wait leave by it.
+    /// Connections that the transport to minions lets in at one port. Sessions that wait leave by
+    /// it.
     pub connections_max: u64,
 }
 
@@ -147,7 +153,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a master. `bootstrap` is the first command of a cluster that this master bootstraps; giving it again is harmless.
+    /// Starts a master. `bootstrap` is the first command of a cluster that this master bootstraps;
+    /// giving it again is harmless.
     pub async fn start(
         config: NodeConfig,
         edges: Edges,
@@ -173,11 +180,27 @@ impl Node {
         let presence = Presence::new(Arc::clone(&replica), io.clone());
         credentials.keep_in(&io.disk, &config.data_dir);
         let files = Files::start(&consensus, &repositories, &config.data_dir, &tasks, &stop);
-        let pillar = Pillars::new(config.pillar.clone(), files.clone(), Arc::clone(&credentials.ring), io.clone());
-        service.complete(consensus.clone(), files.clone(), pillar.clone(), presence.clone(), Arc::clone(&credentials));
+        let pillar = Pillars::new(
+            config.pillar.clone(),
+            files.clone(),
+            Arc::clone(&credentials.ring),
+            io.clone(),
+        );
+        service.complete(
+            consensus.clone(),
+            files.clone(),
+            pillar.clone(),
+            presence.clone(),
+            Arc::clone(&credentials),
+        );
         let keeping = MasterListFile { disk: Arc::clone(&io.disk), dir: config.data_dir.clone() };
-        let following =
-            follow_master_list(consensus.clone(), Arc::clone(&service), Arc::clone(&credentials), keeping, stop.clone());
+        let following = follow_master_list(
+            consensus.clone(),
+            Arc::clone(&service),
+            Arc::clone(&credentials),
+            keeping,
+            stop.clone(),
+        );
         tasks.spawn(following);
         tasks.spawn(watch_core(consensus.clone(), stop.clone()));
         tasks.spawn(consensus.clone().follow_contact(stop.clone()));
@@ -192,7 +215,11 @@ impl Node {
         if let Some(drill) = config.drill.clone() {
             let consensus = consensus.clone();
             let presence = presence.clone();
-            tasks.spawn(undo::follow(drill, Cleanup { consensus, presence, files: files.clone() }, stop.clone()));
+            tasks.spawn(undo::follow(
+                drill,
+                Cleanup { consensus, presence, files: files.clone() },
+                stop.clone(),
+            ));
         }
 
         presence.start(Arc::new(PresenceOverMesh(Arc::clone(&mesh))), &tasks, stop.clone());
@@ -205,10 +232,16 @@ impl Node {
         );
         let fanout = io.transport.fanout(&config.bind.fanout).await?;
         let identity = (*credentials.identity).clone();
-        let publisher = Publisher::new(fanout, credentials.master, identity, Arc::clone(&io.entropy));
+        let publisher =
+            Publisher::new(fanout, credentials.master, identity, Arc::clone(&io.entropy));
         let publisher = SharedPublisher::new(publisher);
-        let listener = within(sessions_on.as_ref(), io.transport.listen(&config.bind.session)).await?;
-        let applier = Applier::new(config.configured_settings.clone(), Arc::clone(&io.disk), &config.data_dir);
+        let listener =
+            within(sessions_on.as_ref(), io.transport.listen(&config.bind.session)).await?;
+        let applier = Applier::new(
+            config.configured_settings.clone(),
+            Arc::clone(&io.disk),
+            &config.data_dir,
+        );
         let listener = applier.guard(listener);
         tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(consensus.clone())));
         let parts = Parts {
@@ -223,7 +256,13 @@ impl Node {
             presence: presence.clone(),
             inbox,
             pillar: Some(pillar.clone()),
-            file_server: Some(FileServer::new(files.clone(), &credentials.name, &config.data_dir, &tasks, &stop)),
+            file_server: Some(FileServer::new(
+                files.clone(),
+                &credentials.name,
+                &config.data_dir,
+                &tasks,
+                &stop,
+            )),
             rejections: Arc::clone(consensus.rejections()),
             connections_max,
         };
@@ -231,13 +270,21 @@ impl Node {
             // What these two spawn, and what that spawns, runs there.
             let _place = sessions_on.as_ref().map(Handle::enter);
             let sessions = Sessions::start(parts, listener, &tasks, stop.clone());
-            publish::start(Arc::clone(&replica), io.clone(), publisher, sessions.clone(), &tasks, stop.clone());
+            publish::start(
+                Arc::clone(&replica),
+                io.clone(),
+                publisher,
+                sessions.clone(),
+                &tasks,
+                stop.clone(),
+            );
             sessions
         };
         service.open(sessions.clone());
         tasks.spawn(drain::follow(consensus.clone(), sessions.clone(), stop.clone()));
         tasks.spawn(promote::follow(consensus.clone(), sessions.clone(), stop.clone()));
-        let jobs = Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
+        let jobs =
+            Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
         sessions.submit_through(Arc::clone(&jobs));
         let watch = Watch::new(replica, presence.clone(), Arc::clone(consensus.rejections()));
         tracing::info!(master = %credentials.master, name = credentials.name, "this master is running");
@@ -262,8 +309,9 @@ impl Node {
         })
     }
 
-    /// Ends when this master can no longer run, with the reason: its data turned out to be corrupt, a write failed, or its
-    /// Raft core stopped. The first two make the core stop as well and say more.
+    /// Ends when this master can no longer run, with the reason: its data turned out to be corrupt,
+    /// a write failed, or its Raft core stopped. The first two make the core stop as well and say
+    /// more.
     pub async fn failed(&self) -> NodeError {
         let mut leader_changes = self.consensus.group().leader_changes();
         loop {
@@ -295,16 +343,26 @@ impl Node {
         request: &MemberRequest,
         name: RequestId,
     ) -> Result<MemberAnswer, saltern_wire::api::ApiError> {
-        MemberAdmin { consensus: &self.consensus, files: &self.files, presence: &self.presence, actor: None }
-            .change(request, name)
-            .await
+        MemberAdmin {
+            consensus: &self.consensus,
+            files: &self.files,
+            presence: &self.presence,
+            actor: None,
+        }
+        .change(request, name)
+        .await
     }
 
     /// Has another master lead, as the API does for an operator who does not say which.
     pub async fn hand_over(&self) -> Result<TransferAnswer, saltern_wire::api::ApiError> {
-        MemberAdmin { consensus: &self.consensus, files: &self.files, presence: &self.presence, actor: None }
-            .transfer(&TransferRequest { to: None, dry_run: false })
-            .await
+        MemberAdmin {
+            consensus: &self.consensus,
+            files: &self.files,
+            presence: &self.presence,
+            actor: None,
+        }
+        .transfer(&TransferRequest { to: None, dry_run: false })
+        .await
     }
 
     /// A token that is cancelled when this master is asked to end in order.
@@ -312,7 +370,8 @@ impl Node {
         &self.leave
     }
 
-    /// Makes ready to end: another master leads, the minions are elsewhere, and every pending write has an answer. Bounded.
+    /// Makes ready to end: another master leads, the minions are elsewhere, and every pending write
+    /// has an answer. Bounded.
     pub async fn leave(&self) {
         drain::leave(&self.consensus, &self.sessions).await;
     }
@@ -347,9 +406,10 @@ impl Node {
 /// What a master says that was removed from its cluster.
 pub fn removed_words(credentials: &Credentials, generation: u64, version: u64) -> String {
     format!(
-        "this master, {} ({}), was removed from its cluster: the master list (generation {generation}, version \
-         {version}) does not name it. It is no longer trusted. To bring this machine back, empty its data directory and \
-         join again with a token: saltern-master join",
+        "this master, {} ({}), was removed from its cluster: \
+         the master list (generation {generation}, version {version}) does not name it. \
+         It is no longer trusted. To bring this machine back, \
+         empty its data directory and join again with a token: saltern-master join",
         credentials.name, credentials.master
     )
 }
@@ -371,20 +431,31 @@ async fn start_group(
     stop: &CancellationToken,
 ) -> Result<(Group, Arc<MasterService>, Arc<Mesh>, StoreHealth), StartError> {
     let engine = Arc::clone(&edges.engine);
-    let Stores { log, state, snapshots, health } = Stores::open(engine, &config.data_dir, edges.flush)?;
+    let Stores { log, state, snapshots, health } =
+        Stores::open(engine, &config.data_dir, edges.flush)?;
     let snapshots = Arc::new(snapshots);
     let master_list = newest_master_list(state.master_list(), credentials)?;
     let answer_on = edges.disk_work.runtime().cloned();
-    let places = edges.group_on.clone().zip(answer_on.clone()).map(|(urgent, others)| Places { urgent, others });
+    let places = edges
+        .group_on
+        .clone()
+        .zip(answer_on.clone())
+        .map(|(urgent, others)| Places { urgent, others });
     let mesh = Mesh::at(Arc::clone(&edges.mesh), places);
     mesh.learn(&master_list);
-    let machine = Machine::new(state, snapshots, edges.disk_work.clone(), space(config, credentials, tasks, stop)?);
+    let machine = Machine::new(
+        state,
+        snapshots,
+        edges.disk_work.clone(),
+        space(config, credentials, tasks, stop)?,
+    );
     let clock = Arc::clone(&edges.io.clock);
     let mut group = config.group.clone();
     if config.follows_profile && machine.tables().cluster().is_some() {
         group.follow(machine.tables().settings().timing.timing());
     }
-    let started = Group::start(credentials.master, group, Arc::clone(&mesh), log, machine, clock).await;
+    let started =
+        Group::start(credentials.master, group, Arc::clone(&mesh), log, machine, clock).await;
     let (group, raft) = match (started, health.cause()) {
         (Ok(started), _) => started,
         (Err(_), Some(cause)) => return Err(StartError::Corrupt(cause)),
@@ -404,30 +475,50 @@ fn space(
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) -> Result<Space, StartError> {
-    let Some(DiskWatch { reserve_bytes }) = config.disk_watch else { return Ok(Space::endless(credentials.master)) };
+    let Some(DiskWatch { reserve_bytes }) = config.disk_watch else {
+        return Ok(Space::endless(credentials.master));
+    };
     let name = credentials.name.clone();
     let dir = config.data_dir.clone();
     let quota = config.drill.as_ref().map(Drill::quota);
-    let watched = Watched { master: credentials.master, name, dir: dir.clone(), reserve_bytes, quota };
+    let watched =
+        Watched { master: credentials.master, name, dir: dir.clone(), reserve_bytes, quota };
     let watching = Space::watch(watched, stop.clone());
-    let (space, following) = watching.map_err(|source| StoreError::Directory { path: dir, source })?;
+    let (space, following) =
+        watching.map_err(|source| StoreError::Directory { path: dir, source })?;
     tasks.spawn(following);
     Ok(space)
 }
 
-/// The truth's master list, or the one this master was bootstrapped or joined with while the truth is still empty.
-fn newest_master_list(held: Option<Signed<MasterList>>, credentials: &Credentials) -> Result<MasterList, StartError> {
+/// The truth's master list, or the one this master was bootstrapped or joined with while the truth
+/// is still empty.
+fn newest_master_list(
+    held: Option<Signed<MasterList>>,
+    credentials: &Credentials,
+) -> Result<MasterList, StartError> {
     let refuse = |error: &dyn std::fmt::Display| StartError::MasterList(error.to_string());
-    let given = credentials.master_list.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
-    // Tables that were just restored for practice hold the former generation's, which another CA signed.
-    let is_former = |held: &Signed<MasterList>| held.peek().is_ok_and(|held| held.generation < given.generation);
+    let given = credentials
+        .master_list
+        .verify(&credentials.ca)
+        .map_err(|error| refuse(&error))?
+        .into_inner();
+    // Tables that were just restored for practice hold the former generation's, which another CA
+    // signed.
+    let is_former = |held: &Signed<MasterList>| {
+        held.peek().is_ok_and(|held| held.generation < given.generation)
+    };
     let Some(held) = held.filter(|held| !is_former(held)) else { return Ok(given) };
     let held = held.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
     Ok(if given.replaces(&held) { given } else { held })
 }
 
-/// Makes this master the first of its cluster and commits the bootstrap command. Both are harmless to repeat.
-async fn bootstrap_cluster(consensus: &Consensus, mesh: &Address, bootstrap: Proposal) -> Result<(), StartError> {
+/// Makes this master the first of its cluster and commits the bootstrap command. Both are harmless
+/// to repeat.
+async fn bootstrap_cluster(
+    consensus: &Consensus,
+    mesh: &Address,
+    bootstrap: Proposal,
+) -> Result<(), StartError> {
     if consensus.tables().cluster().is_some() {
         return Ok(());
     }
@@ -441,8 +532,9 @@ async fn bootstrap_cluster(consensus: &Consensus, mesh: &Address, bootstrap: Pro
     committed.applied.map(drop).map_err(|refused| StartError::Refused(refused.to_string()))
 }
 
-/// A master that carries a truth on alone (after a restore or a recovery) serves no client before its log has said so: until then
-/// jobs that are to be cancelled are open, and the master list is that of masters that are to be fenced.
+/// A master that carries a truth on alone (after a restore or a recovery) serves no client before
+/// its log has said so: until then jobs that are to be cancelled are open, and the master list is
+/// that of masters that are to be fenced.
 async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<(), StartError> {
     let Ok(given) = credentials.master_list.verify(&credentials.ca) else { return Ok(()) };
     if !new_cluster::is_alone(&given, credentials.master) {
@@ -454,7 +546,8 @@ async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<
     };
     let mut applied = consensus.applied();
     while !reached() {
-        // It elects itself and applies what it held, however long that takes; only standing still is a failure.
+        // It elects itself and applies what it held, however long that takes; only standing still
+        // is a failure.
         let moved = tokio::time::timeout(FOUND_TIMEOUT, applied.changed()).await;
         if !matches!(moved, Ok(Ok(()))) {
             return Err(StartError::Found(ProposeError::Unknown));
@@ -463,7 +556,8 @@ async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<
     Ok(())
 }
 
-/// Where the newest master list is kept outside of the truth: a master whose tables cannot be read finds its peers by it.
+/// Where the newest master list is kept outside of the truth: a master whose tables cannot be read
+/// finds its peers by it.
 struct MasterListFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -481,9 +575,10 @@ impl MasterListFile {
     }
 }
 
-/// Keeps the mesh's addresses and the set of admitted masters those of the newest master list. What the log replays at the
-/// start was applied before this task subscribed, so the table is read first. An older master list than the known one is passed
-/// over: a master that replays a long log must go on speaking to the masters that send it.
+/// Keeps the mesh's addresses and the set of admitted masters those of the newest master list. What
+/// the log replays at the start was applied before this task subscribed, so the table is read
+/// first. An older master list than the known one is passed over: a master that replays a long log
+/// must go on speaking to the masters that send it.
 async fn follow_master_list(
     consensus: Consensus,
     service: Arc<MasterService>,
@@ -502,8 +597,11 @@ async fn follow_master_list(
                 service.admit(master_list.masters.iter().map(|master| master.id).collect());
                 consensus.mesh().learn(&master_list);
                 consensus.handle_master_list(&master_list);
-                // The one at hand is the one that was kept before, unless the truth's is the newer one.
-                if let Some(signed) = signed.filter(|signed| signed.peek().is_ok_and(|held| held == master_list)) {
+                // The one at hand is the one that was kept before, unless the truth's is the newer
+                // one.
+                if let Some(signed) =
+                    signed.filter(|signed| signed.peek().is_ok_and(|held| held == master_list))
+                {
                     keeping.keep(&consensus, signed).await;
                 }
                 known = Some(master_list);
@@ -522,7 +620,9 @@ async fn follow_master_list(
                     Effect::Replaced => consensus.tables().master_list(),
                     _ => None,
                 }),
-                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => consensus.tables().master_list(),
+                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {
+                    consensus.tables().master_list()
+                }
                 Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
             };
         }

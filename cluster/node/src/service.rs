@@ -1,21 +1,22 @@
-//! What a master answers to other masters: one place that routes each request to the module that handles it.
+//! What a master answers to other masters: one place that routes each request to the module that
+//! handles it.
 
 use parking_lot::RwLock;
 use saltern_consensus::admission::rejections::{Queue, Reason};
 use saltern_consensus::ca::{sharing, signing};
+use saltern_consensus::handle::{Consensus, Lane, RefusedJoiner};
 use saltern_consensus::mesh::message::{Granted, Proposed, Request, Response};
 use saltern_consensus::mesh::server::{MeshService, Unfit};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::ring::Hidden;
 use saltern_consensus::raft::service::RaftService;
-use saltern_consensus::handle::{Lane, RefusedJoiner, Consensus};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Files;
 use saltern_members::bootstrap::grant;
 use saltern_members::membership::{change, secrets, wiped};
 use saltern_pillar::Pillars;
-use saltern_store::command::{Command, FilesCommand, MasterCommand, CommandError, SecretCommand};
+use saltern_store::command::{Command, CommandError, FilesCommand, MasterCommand, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::Link;
@@ -25,7 +26,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Answers for one master. The truth and presence arrive a little later than the mesh: they stand on it.
+/// Answers for one master. The truth and presence arrive a little later than the mesh: they stand
+/// on it.
 pub struct MasterService {
     raft: Arc<RaftService>,
     /// Masters of the newest master list. They and the members of the group may speak to this one.
@@ -49,7 +51,13 @@ struct Above {
 impl MasterService {
     /// Serves Raft only, until [`MasterService::complete`].
     pub fn new(raft: Arc<RaftService>, configured: ConfiguredSettings) -> Self {
-        Self { raft, admitted: RwLock::default(), above: OnceLock::new(), sessions: OnceLock::new(), configured }
+        Self {
+            raft,
+            admitted: RwLock::default(),
+            above: OnceLock::new(),
+            sessions: OnceLock::new(),
+            configured,
+        }
     }
 
     /// Serves everything from now on.
@@ -71,7 +79,8 @@ impl MasterService {
         let _ = self.sessions.set(sessions);
     }
 
-    /// Takes a new master list: a peer that is neither in it nor in the group is refused from now on.
+    /// Takes a new master list: a peer that is neither in it nor in the group is refused from now
+    /// on.
     pub fn admit(&self, masters: BTreeSet<MasterId>) {
         *self.admitted.write() = masters;
     }
@@ -81,7 +90,8 @@ fn or_failed<T>(done: Result<T, impl ToString>, answer: impl FnOnce(T) -> Respon
     done.map_or_else(|error| Response::Failed(error.to_string()), answer)
 }
 
-/// Commands that only the leader proposes, or that `restore` and `recover` write into their own log.
+/// Commands that only the leader proposes, or that `restore` and `recover` write into their own
+/// log.
 fn is_never_forwarded(command: &Command) -> bool {
     matches!(
         command,
@@ -97,14 +107,22 @@ fn is_never_forwarded(command: &Command) -> bool {
     )
 }
 
-/// Refuses such a command and notes it in the audit log. Its sender has just lost leadership, or is hostile.
+/// Refuses such a command and notes it in the audit log. Its sender has just lost leadership, or is
+/// hostile.
 async fn refuse_forwarded(consensus: &Consensus, from: MasterId, command: &Command) -> Response {
     let (action, target) = consensus.tables().describe(command);
-    let cause = format!("the leader takes {action} from no other master: if master {from} goes on asking, remove it");
+    let cause = format!(
+        "the leader takes {action} from no other master: if master {from} goes on asking, \
+         remove it"
+    );
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
     consensus.note_denied(actor, action, target, cause.clone()).await;
     let applied = Err(CommandError::Denied(cause));
-    Response::Proposed(Ok(Proposed { revision: consensus.revision(), time: consensus.tables().time(), applied }))
+    Response::Proposed(Ok(Proposed {
+        revision: consensus.revision(),
+        time: consensus.tables().time(),
+        applied,
+    }))
 }
 
 #[async_trait::async_trait]
@@ -122,7 +140,8 @@ impl MeshService for MasterService {
     }
 
     async fn answer(&self, from: MasterId, request: Request) -> Response {
-        // Asked again for every message: a link may be older than the master list that took its master out.
+        // Asked again for every message: a link may be older than the master list that took its
+        // master out.
         if !self.admits(from) && !matches!(request, Request::Rejoin(_)) {
             tracing::warn!(%from, "refused a message of a master that is not in the master list any more");
             return self
@@ -132,7 +151,8 @@ impl MeshService for MasterService {
         if let Request::Raft(call) = request {
             return self.raft.answer(from, call).await;
         }
-        let Some(Above { consensus, files, pillar, presence, credentials }) = self.above.get() else {
+        let Some(Above { consensus, files, pillar, presence, credentials }) = self.above.get()
+        else {
             return Response::Failed("this master is starting".into());
         };
         match request {
@@ -172,31 +192,48 @@ impl MeshService for MasterService {
                 let granted = match grant::examine_rejoin(consensus, from, &request) {
                     Ok(applicant) => grant::issue(consensus, credentials, &applicant, None).await,
                     Err(refusal) => {
-                        consensus.note_refused_joiner(RefusedJoiner::Master(from), &request.joiner.name, &refusal).await;
+                        consensus
+                            .note_refused_joiner(
+                                RefusedJoiner::Master(from),
+                                &request.joiner.name,
+                                &refusal,
+                            )
+                            .await;
                         Err(refusal)
                     }
                 };
                 Response::Rejoined(granted.map(|(grant, _)| Granted(Box::new(grant))))
             }
             Request::Known { master } => Response::Known(wiped::known(consensus, master).await),
-            Request::HandOver { to } => Response::HandingOver(change::hand_over_here(consensus, to).await),
-            Request::KeepSecret { epoch, secret } => {
-                or_failed(secrets::accept(consensus, credentials, from, epoch, &secret.0).await, |()| Response::Done)
+            Request::HandOver { to } => {
+                Response::HandingOver(change::hand_over_here(consensus, to).await)
             }
+            Request::KeepSecret { epoch, secret } => or_failed(
+                secrets::accept(consensus, credentials, from, epoch, &secret.0).await,
+                |()| Response::Done,
+            ),
             Request::Dispatch { minions, to } => match self.sessions.get() {
                 Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
                 None => Response::Failed("this master is starting".into()),
             },
-            Request::Files(request) => or_failed(files.answer(from, request).await, Response::Files),
+            Request::Files(request) => {
+                or_failed(files.answer(from, request).await, Response::Files)
+            }
             Request::PillarSettings => Response::PillarSettings(pillar.settings_digest()),
-            Request::StateSecret => or_failed(secrets::give(consensus, credentials, from).await, Response::StateSecret),
-            Request::BeginSignature => or_failed(signing::begin_here(consensus, from), Response::SignatureBegun),
-            Request::FinishSignature(finish) => {
-                or_failed(signing::finish_here(consensus, from, &finish).await, Response::SignaturePart)
+            Request::StateSecret => {
+                or_failed(secrets::give(consensus, credentials, from).await, Response::StateSecret)
             }
-            Request::CommitToSharing { from: in_force, sharing: next } => {
-                or_failed(sharing::commit_here(consensus, in_force, &next).await, Response::DealerCommitment)
+            Request::BeginSignature => {
+                or_failed(signing::begin_here(consensus, from), Response::SignatureBegun)
             }
+            Request::FinishSignature(finish) => or_failed(
+                signing::finish_here(consensus, from, &finish).await,
+                Response::SignaturePart,
+            ),
+            Request::CommitToSharing { from: in_force, sharing: next } => or_failed(
+                sharing::commit_here(consensus, in_force, &next).await,
+                Response::DealerCommitment,
+            ),
             Request::FormShare { number } => match sharing::form_here(consensus, number).await {
                 Ok(public) => Response::ShareFormed(public),
                 Err(sharing::FormError::Dealers(faults)) => Response::DealersFailed(faults),

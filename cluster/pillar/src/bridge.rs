@@ -1,7 +1,9 @@
-//! Stock Salt on a master: modules of `ext_pillar` and `master_tops`, and Python in the pillar tree.
+//! Stock Salt on a master: modules of `ext_pillar` and `master_tops`, and Python in the pillar
+//! tree.
 //!
-//! **Invariants.** Modules come from Salt and from `extension_modules`, never from a pushed tree. Python has the master's rights,
-//! so what a pillar file brings along runs only with `pillar_host_access`.
+//! **Invariants.** Modules come from Salt and from `extension_modules`, never from a pushed tree.
+//! Python has the master's rights, so what a pillar file brings along runs only with
+//! `pillar_host_access`.
 
 use parking_lot::Mutex;
 use saltern_bridge::{Bridge, Peer, Request};
@@ -43,7 +45,12 @@ impl Bridges {
         Bridge::new(settings, self.clock.clone())
     }
 
-    pub(crate) fn request(&self, host: &dyn Host, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
+    pub(crate) fn request(
+        &self,
+        host: &dyn Host,
+        minion: &Minion,
+        request: &Request<'_>,
+    ) -> Result<Value, String> {
         if !self.config.enabled {
             return Err(format!("it {} on masters", saltern_sls::USE_BRIDGE));
         }
@@ -61,14 +68,21 @@ impl Bridges {
     }
 
     /// What `master_tops` adds to the minion's top file: SLS by environment.
-    pub(crate) fn tops(&self, host: &dyn Host, minion: &Minion) -> Result<BTreeMap<String, Vec<String>>, String> {
+    pub(crate) fn tops(
+        &self,
+        host: &dyn Host,
+        minion: &Minion,
+    ) -> Result<BTreeMap<String, Vec<String>>, String> {
         let mut tops = BTreeMap::<String, Vec<String>>::new();
         for (name, arguments) in &self.config.tops {
-            let answer = self.request(host, minion, &Request::Top { name, arguments }).and_then(|answer| {
-                serde_json::from_value::<Option<BTreeMap<String, Vec<String>>>>(answer)
-                    .map_err(|error| error.to_string())
-            });
-            for (environment, sls) in answer.map_err(|cause| format!("{name}: {cause}"))?.unwrap_or_default() {
+            let answer =
+                self.request(host, minion, &Request::Top { name, arguments }).and_then(|answer| {
+                    serde_json::from_value::<Option<BTreeMap<String, Vec<String>>>>(answer)
+                        .map_err(|error| error.to_string())
+                });
+            for (environment, sls) in
+                answer.map_err(|cause| format!("{name}: {cause}"))?.unwrap_or_default()
+            {
                 tops.entry(environment).or_default().extend(sls);
             }
         }

@@ -1,7 +1,8 @@
 //! The last pillars of each minion, with what was read to make it.
 //!
-//! **Invariants.** Nothing is ever invalidated: an entry is compared with the present each time that it is used. So a push
-//! costs a rendering only for those minions that read a file which it changed.
+//! **Invariants.** Nothing is ever invalidated: an entry is compared with the present each time
+//! that it is used. So a push costs a rendering only for those minions that read a file which it
+//! changed.
 
 use crate::error::Unrendered;
 use crate::snapshot::{Revisions, Snapshot};
@@ -16,7 +17,8 @@ use zeroize::Zeroizing;
 /// Bytes of all entries: 10,000 pillars of the usual size.
 const CACHE_BYTES_MAX: usize = 256 << 20;
 
-/// Entries of one minion: its jobs fetch their parts side by side, while targets and pushes ask for other revisions.
+/// Entries of one minion: its jobs fetch their parts side by side, while targets and pushes ask for
+/// other revisions.
 const OF_MINION_MAX: usize = 8;
 
 /// For how long an entry stays beside a newer one of its minion: longer than a transfer takes.
@@ -32,7 +34,8 @@ pub(crate) struct Reads {
     pub files: BTreeMap<(String, String), Option<ObjectId>>,
     /// Digests of the lists of files, by environment.
     pub lists: BTreeMap<String, blake3::Hash>,
-    /// Whether it asked something whose changes cannot be known: a clock, a command, a server, the mine.
+    /// Whether it asked something whose changes cannot be known: a clock, a command, a server, the
+    /// mine.
     pub volatile: bool,
 }
 
@@ -67,16 +70,19 @@ impl Entry {
         self.revisions == snapshot.revisions
             || self.result.is_ok()
                 && self.revisions.keys().eq(snapshot.revisions.keys())
-                && files
-                    .iter()
-                    .all(|((environment, path), id)| snapshot.id(environment, path).is_ok_and(|now| now == *id))
-                && lists
-                    .iter()
-                    .all(|(environment, digest)| snapshot.list(environment).is_ok_and(|now| digest_of(&now) == *digest))
+                && files.iter().all(|((environment, path), id)| {
+                    snapshot.id(environment, path).is_ok_and(|now| now == *id)
+                })
+                && lists.iter().all(|(environment, digest)| {
+                    snapshot.list(environment).is_ok_and(|now| digest_of(&now) == *digest)
+                })
     }
 
     fn bytes(&self) -> usize {
-        let own = self.result.as_ref().map_or_else(|error| error.cause().len(), |pillar| pillar.encoded.len());
+        let own = self
+            .result
+            .as_ref()
+            .map_or_else(|error| error.cause().len(), |pillar| pillar.encoded.len());
         own + self
             .reads
             .files
@@ -102,7 +108,11 @@ impl Cache {
 
     pub(crate) fn put(&mut self, minion: &MinionId, entry: Entry) {
         let own = self.entries.entry(minion.clone()).or_default();
-        let kept = own.iter().take(OF_MINION_MAX - 1).take_while(|old| entry.made < old.made + SUPERSEDED_FOR).count();
+        let kept = own
+            .iter()
+            .take(OF_MINION_MAX - 1)
+            .take_while(|old| entry.made < old.made + SUPERSEDED_FOR)
+            .count();
         self.bytes -= own.drain(kept..).map(|old| old.bytes()).sum::<usize>();
         self.bytes += entry.bytes();
         own.push_front(Arc::new(entry));

@@ -28,12 +28,14 @@ pub(crate) enum Unrendered {
     },
 }
 
-/// What a template or program said, in one short line. It is masked first: a part of a secret would not be found.
+/// What a template or program said, in one short line. It is masked first: a part of a secret would
+/// not be found.
 pub(crate) fn shown(said: &str, secrets: &Secrets) -> String {
     let mut text = secrets.mask(said);
     if text.len() > 2 * SHOWN_BYTES {
         text.replace_range(
-            text.floor_char_boundary(SHOWN_BYTES)..text.ceil_char_boundary(text.len() - SHOWN_BYTES),
+            text.floor_char_boundary(SHOWN_BYTES)
+                ..text.ceil_char_boundary(text.len() - SHOWN_BYTES),
             " … ",
         );
     }
@@ -68,7 +70,8 @@ impl Unrendered {
 
     pub(crate) fn of_template(error: &saltern_sls::Error, secrets: &Secrets) -> Self {
         let is_public = quotes_no_values(error.kind);
-        let place = (!error.place.file.is_empty()).then(|| shown(&error.place.to_string(), secrets));
+        let place =
+            (!error.place.file.is_empty()).then(|| shown(&error.place.to_string(), secrets));
         Self::Broken { cause: shown(&error.to_string(), secrets), place, is_public }
     }
 
@@ -86,10 +89,13 @@ impl Unrendered {
         }
     }
 
-    /// What the author of a template reads who is no admin. An author can put a value into any cause, also into a public one.
+    /// What the author of a template reads who is no admin. An author can put a value into any
+    /// cause, also into a public one.
     pub(crate) fn without_cause(&self, minion: &MinionId) -> String {
         match self {
-            Self::Broken { place: Some(place), .. } => format!("{place}: `saltern pillar show {minion}` tells why"),
+            Self::Broken { place: Some(place), .. } => {
+                format!("{place}: `saltern pillar show {minion}` tells why")
+            }
             Self::Broken { place: None, .. } => format!("`saltern pillar show {minion}` tells why"),
             Self::Later(cause) => cause.clone(),
         }
@@ -97,7 +103,14 @@ impl Unrendered {
 
     /// A failure of the API with this message.
     pub(crate) fn failure(&self, message: String) -> ApiError {
-        ApiError::new(if matches!(self, Self::Later(_)) { ApiErrorCode::Busy } else { ApiErrorCode::Conflict }, message)
+        ApiError::new(
+            if matches!(self, Self::Later(_)) {
+                ApiErrorCode::Busy
+            } else {
+                ApiErrorCode::Conflict
+            },
+            message,
+        )
     }
 }
 

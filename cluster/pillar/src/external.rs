@@ -1,6 +1,7 @@
 //! `ext_pillar`: commands, HTTP, and the key-value store of Vault.
 //!
-//! **Invariants.** A source that fails is an error, where Salt logs it and goes on without its data.
+//! **Invariants.** A source that fails is an error, where Salt logs it and goes on without its
+//! data.
 
 use crate::host::Host;
 use crate::programs::shell;
@@ -16,19 +17,27 @@ use saltern_wire::pillar::LABELS_GRAIN;
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// What one source has for the host's minion: a map. `so_far` is the pillar before it.
-pub(crate) fn read(host: &Host, External { name, source }: &External, so_far: &Value) -> Result<Value, String> {
+pub(crate) fn read(
+    host: &Host,
+    External { name, source }: &External,
+    so_far: &Value,
+) -> Result<Value, String> {
     let id = host.inputs.minion.as_str();
     let data = match source {
         // An id has no character that a shell looks at, but a program may take it for an option.
-        Source::Command(_) if id.starts_with('-') => return Err(format!("the id {id} would be read as an option")),
-        Source::Command(line) => {
-            parse(name, &host.wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))?)?
+        Source::Command(_) if id.starts_with('-') => {
+            return Err(format!("the id {id} would be read as an option"));
         }
+        Source::Command(line) => parse(
+            name,
+            &host.wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))?,
+        )?,
         Source::Http(http) => parse(name, &download(host, http)?)?,
         Source::Vault(path) => from_vault(host, path, so_far)?,
-        Source::Module(arguments) => {
-            from_json(&host.ask_salt(&host.minion(so_far), &Request::ExtPillar { name, arguments })?, false)
-        }
+        Source::Module(arguments) => from_json(
+            &host.ask_salt(&host.minion(so_far), &Request::ExtPillar { name, arguments })?,
+            false,
+        ),
     };
     if data.kind() == ValueKind::Map || data.is_none() {
         Ok(data)
@@ -44,7 +53,9 @@ pub(crate) fn exposed(sources: &[External]) -> Vec<String> {
         let Source::Http(Http { url, with_grains: true, .. }) = source else { continue };
         let is_proven = |grain: &str| matches!(grain.split(':').next(), Some("id" | LABELS_GRAIN));
         for grain in names_in(url, ['<', '>']).filter(|grain| !is_proven(grain)) {
-            places.push(format!("ext_pillar {number} ({name}): 'grains.{grain}' decides who gets which URL"));
+            places.push(format!(
+                "ext_pillar {number} ({name}): 'grains.{grain}' decides who gets which URL"
+            ));
         }
     }
     places
@@ -52,9 +63,13 @@ pub(crate) fn exposed(sources: &[External]) -> Vec<String> {
 
 fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {
     if name.ends_with("_json") {
-        return Ok(from_json(&serde_json::from_slice(bytes).map_err(|error| format!("JSON: {error}"))?, false));
+        return Ok(from_json(
+            &serde_json::from_slice(bytes).map_err(|error| format!("JSON: {error}"))?,
+            false,
+        ));
     }
-    data::load(std::str::from_utf8(bytes).map_err(|error| error.to_string())?, false).map_err(|error| error.to_string())
+    data::load(std::str::from_utf8(bytes).map_err(|error| error.to_string())?, false)
+        .map_err(|error| error.to_string())
 }
 
 fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
@@ -64,9 +79,13 @@ fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
         url = fill(&url, ['<', '>'], |grain| find(&grains, &grain.into(), ":"))?;
     }
     let mut options = vec![("url", url)];
-    options.extend(http.header_dict.iter().map(|(name, value)| ("header", format!("{name}: {value}"))));
     options.extend(
-        http.username.iter().map(|user| ("user", format!("{user}:{}", http.password.as_deref().unwrap_or("")))),
+        http.header_dict.iter().map(|(name, value)| ("header", format!("{name}: {value}"))),
+    );
+    options.extend(
+        http.username
+            .iter()
+            .map(|user| ("user", format!("{user}:{}", http.password.as_deref().unwrap_or("")))),
     );
     match host.wait_for(|programs| programs.get(&options))? {
         (200, body) => Ok(body),
@@ -75,13 +94,22 @@ fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
 }
 
 /// Replaces each name in `brackets` by its value, as one segment of a URL.
-fn fill(mut pattern: &str, [open, close]: [char; 2], value: impl Fn(&str) -> Option<Value>) -> Result<String, String> {
+fn fill(
+    mut pattern: &str,
+    [open, close]: [char; 2],
+    value: impl Fn(&str) -> Option<Value>,
+) -> Result<String, String> {
     let mut filled = String::new();
-    while let Some((before, (name, rest))) = pattern.split_once(open).and_then(|(a, b)| Some((a, b.split_once(close)?)))
+    while let Some((before, (name, rest))) =
+        pattern.split_once(open).and_then(|(a, b)| Some((a, b.split_once(close)?)))
     {
-        let value = value(name).filter(|value| value.as_object().is_none()).map(|value| text(&value));
-        let value = value.filter(|value| !value.trim_matches('.').is_empty() && !value.contains('/'));
-        let value = value.ok_or_else(|| format!("{open}{name}{close} has no value that is one part of a path"))?;
+        let value =
+            value(name).filter(|value| value.as_object().is_none()).map(|value| text(&value));
+        let value =
+            value.filter(|value| !value.trim_matches('.').is_empty() && !value.contains('/'));
+        let value = value.ok_or_else(|| {
+            format!("{open}{name}{close} has no value that is one part of a path")
+        })?;
         filled.push_str(before);
         filled.extend(utf8_percent_encode(&value, ENCODED));
         pattern = rest;
@@ -89,8 +117,17 @@ fn fill(mut pattern: &str, [open, close]: [char; 2], value: impl Fn(&str) -> Opt
     Ok(filled + pattern)
 }
 
-fn from_vault(host: &Host, VaultPath { path, nesting_key }: &VaultPath, so_far: &Value) -> Result<Value, String> {
-    let vault = host.master.config.vault.as_ref().ok_or("the master's configuration lacks the key `vault`")?;
+fn from_vault(
+    host: &Host,
+    VaultPath { path, nesting_key }: &VaultPath,
+    so_far: &Value,
+) -> Result<Value, String> {
+    let vault = host
+        .master
+        .config
+        .vault
+        .as_ref()
+        .ok_or("the master's configuration lacks the key `vault`")?;
     let path = fill(path.trim_start_matches("path=").trim_matches('/'), ['{', '}'], |name| {
         match name.strip_prefix("pillar[") {
             Some(key) => find(so_far, &key.trim_end_matches(']').into(), "]["),
@@ -98,10 +135,14 @@ fn from_vault(host: &Host, VaultPath { path, nesting_key }: &VaultPath, so_far: 
         }
     })?;
     let mount = ask_vault(host, vault, &format!("sys/internal/ui/mounts/{path}"))?;
-    let prefix = mount["path"].as_str().ok_or_else(|| format!("{} has no store at {path}", vault.url))?;
+    let prefix =
+        mount["path"].as_str().ok_or_else(|| format!("{} has no store at {path}", vault.url))?;
     let data = match path.strip_prefix(prefix).filter(|_| mount["options"]["version"] == "2") {
-        Some(rest) => ask_vault(host, vault, &format!("{prefix}data/{}", rest.strip_prefix("data/").unwrap_or(rest)))?
-            ["data"]
+        Some(rest) => ask_vault(
+            host,
+            vault,
+            &format!("{prefix}data/{}", rest.strip_prefix("data/").unwrap_or(rest)),
+        )?["data"]
             .clone(),
         None => ask_vault(host, vault, &path)?,
     };
@@ -115,12 +156,19 @@ fn ask_vault(host: &Host, vault: &Vault, path: &str) -> Result<Json, String> {
         .map_err(|error| error.to_string())?;
     let url = format!("{}/v1/{path}", vault.url.trim_end_matches('/'));
     let mut options = vec![("url", url), ("header", format!("X-Vault-Token: {}", *token))];
-    options.extend(vault.namespace.iter().map(|namespace| ("header", format!("X-Vault-Namespace: {namespace}"))));
+    options.extend(
+        vault
+            .namespace
+            .iter()
+            .map(|namespace| ("header", format!("X-Vault-Namespace: {namespace}"))),
+    );
     options.extend(vault.verify.iter().map(|file| ("cacert", file.clone())));
     let (status, body) = host.wait_for(|programs| programs.get(&options))?;
     let answer: Json = serde_json::from_slice(&body).unwrap_or_default();
     match status {
-        200 | 404 if answer.is_object() && answer["errors"][0].is_null() => Ok(answer["data"].clone()),
+        200 | 404 if answer.is_object() && answer["errors"][0].is_null() => {
+            Ok(answer["data"].clone())
+        }
         _ => Err(format!(
             "Vault answered {path} with status {status}: {}",
             answer["errors"][0].as_str().unwrap_or("no cause").trim()

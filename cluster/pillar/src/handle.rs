@@ -1,7 +1,8 @@
 //! The handle through which the rest of a master uses pillar, and the bounds on rendering.
 //!
-//! **Invariants.** A minion has one rendering at a time, so it cannot take the turns of others. A rendering keeps its place until
-//! it ends, also if its caller has left: the caller's next attempt finds the result in the cache.
+//! **Invariants.** A minion has one rendering at a time, so it cannot take the turns of others. A
+//! rendering keeps its place until it ends, also if its caller has left: the caller's next attempt
+//! finds the result in the cache.
 
 use crate::cache::Rendered;
 use crate::error::Unrendered;
@@ -18,25 +19,28 @@ use saltern_wire::MinionId;
 use saltern_wire::files::TreeKind;
 use saltern_wire::io::Io;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// The name of the threads that wait for workers and merge sources. They hold nothing of the truth and parse what servers
-/// wrote, so a panic in one must fail that pillar and not end the master.
+/// The name of the threads that wait for workers and merge sources. They hold nothing of the truth
+/// and parse what servers wrote, so a panic in one must fail that pillar and not end the master.
 pub const RENDER_THREAD: &str = "pillar";
 
-/// Stack of such a thread, in bytes: aliases let YAML nest 10,000 deep. The C library reuses stacks of up to 40 MiB.
+/// Stack of such a thread, in bytes: aliases let YAML nest 10,000 deep. The C library reuses stacks
+/// of up to 40 MiB.
 const STACK_BYTES: usize = 32 << 20;
 
 /// Renderings at one time, each with a thread. Beyond [`TURNS_MAX`] they wait for external sources.
 pub(crate) const RENDERINGS_MAX: usize = 64;
 
-/// Renderings that have a [`Turn`], and so the number of workers. Also that of looks into the cache.
+/// Renderings that have a [`Turn`], and so the number of workers. Also that of looks into the
+/// cache.
 pub(crate) const TURNS_MAX: usize = 8;
 
-/// Renderings for all pushes and doctors together, which outlast them if a template is slow. The other turns stay with minions.
+/// Renderings for all pushes and doctors together, which outlast them if a template is slow. The
+/// other turns stay with minions.
 pub(crate) const CHECKS_MAX: usize = TURNS_MAX / 2;
 
 /// Renders pillars. Cloning is cheap, and it costs nothing until one is asked for.
@@ -55,7 +59,8 @@ impl Pillars {
     /// Call it within the runtime that is to wait for programs.
     pub fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io) -> Self {
         let master = Arc::new(Master::new(config, files, ring, io, Programs(Handle::current())));
-        let [threads, turns, lookups] = [RENDERINGS_MAX, TURNS_MAX, TURNS_MAX].map(|max| Arc::new(Semaphore::new(max)));
+        let [threads, turns, lookups] =
+            [RENDERINGS_MAX, TURNS_MAX, TURNS_MAX].map(|max| Arc::new(Semaphore::new(max)));
         Self {
             master,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
@@ -76,12 +81,18 @@ impl Pillars {
         self.master.config.digest()
     }
 
-    /// What is wrong with the syntax of an SLS of either tree; only its place if it is `confidential`. It blocks.
+    /// What is wrong with the syntax of an SLS of either tree; only its place if it is
+    /// `confidential`. It blocks.
     ///
     /// # Errors
     ///
     /// If this master cannot tell now.
-    pub fn syntax_error(&self, path: &str, content: &[u8], confidential: bool) -> std::io::Result<Option<String>> {
+    pub fn syntax_error(
+        &self,
+        path: &str,
+        content: &[u8],
+        confidential: bool,
+    ) -> std::io::Result<Option<String>> {
         match self.master.workers.check_syntax(path, content) {
             Ok(()) => Ok(None),
             Err(Unrendered::Later(cause)) => Err(std::io::Error::other(cause)),
@@ -108,8 +119,13 @@ impl Pillars {
         Ok(revisions)
     }
 
-    /// The pillar for the request `asked`. What the cache has does not wait for the renderings of others.
-    pub(crate) async fn rendered(&self, order: Order, asked: u64) -> Result<Arc<Rendered>, Unrendered> {
+    /// The pillar for the request `asked`. What the cache has does not wait for the renderings of
+    /// others.
+    pub(crate) async fn rendered(
+        &self,
+        order: Order,
+        asked: u64,
+    ) -> Result<Arc<Rendered>, Unrendered> {
         let own = self.own_turn(&order.minion).acquire_owned().await.ok();
         match self.look_up(order.clone(), asked).await? {
             Some(found) => Ok(found),
@@ -118,14 +134,28 @@ impl Pillars {
     }
 
     /// Returns the pillar for the request `asked` if the cache has it.
-    pub(crate) async fn look_up(&self, order: Order, asked: u64) -> Result<Option<Arc<Rendered>>, Unrendered> {
+    pub(crate) async fn look_up(
+        &self,
+        order: Order,
+        asked: u64,
+    ) -> Result<Option<Arc<Rendered>>, Unrendered> {
         let master = Arc::clone(&self.master);
         let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
-        let look_up = move || Rendering::prepare(&master, order, Turn::new(lookup))?.look_up(Some(asked));
-        self.master.files.consensus().group().machine().disk_work().run(look_up).await.map_err(later)?
+        let look_up =
+            move || Rendering::prepare(&master, order, Turn::new(lookup))?.look_up(Some(asked));
+        self.master
+            .files
+            .consensus()
+            .group()
+            .machine()
+            .disk_work()
+            .run(look_up)
+            .await
+            .map_err(later)?
     }
 
-    /// Runs `work` on a thread of its own, when its turn has come, unless the caller has left by then.
+    /// Runs `work` on a thread of its own, when its turn has come, unless the caller has left by
+    /// then.
     pub(crate) async fn with<T: Send + 'static>(
         &self,
         order: Order,
@@ -133,11 +163,9 @@ impl Pillars {
     ) -> Result<T, Unrendered> {
         let own = self.own_turn(&order.minion).acquire_owned().await.ok();
         let (caller, _waits) = oneshot::channel::<()>();
-        self.queue(
-            own,
-            order,
-            move |rendering| if caller.is_closed() { Err(later("its caller has left")) } else { work(rendering) },
-        )
+        self.queue(own, order, move |rendering| {
+            if caller.is_closed() { Err(later("its caller has left")) } else { work(rendering) }
+        })
         .await
     }
 
@@ -173,7 +201,9 @@ impl Pillars {
                 .map_err(later)
         });
         start.await.map_err(later)??;
-        finished.await.unwrap_or_else(|_| Err(Unrendered::plainly("the renderer has crashed: see the master's log")))
+        finished.await.unwrap_or_else(|_| {
+            Err(Unrendered::plainly("the renderer has crashed: see the master's log"))
+        })
     }
 
     fn own_turn(&self, minion: &MinionId) -> Arc<Semaphore> {

@@ -1,7 +1,7 @@
 //! What the templates of one rendering see of the master, and the note of all that they looked at.
 //!
-//! **It refuses** commands and files of the master without `pillar_host_access`: with them, the right to push pillar is the right
-//! to read the master's keys.
+//! **It refuses** commands and files of the master without `pillar_host_access`: with them, the
+//! right to push pillar is the right to read the master's keys.
 
 use crate::cache::{Reads, digest_of};
 use crate::master::Master;
@@ -46,7 +46,8 @@ pub(crate) struct Inputs {
     pub secrets: BTreeMap<String, String>,
     /// `pillarenv`.
     pub environment: Option<String>,
-    /// Whether `environment` may only narrow the pillar. External sources then see the tree of all environments.
+    /// Whether `environment` may only narrow the pillar. External sources then see the tree of all
+    /// environments.
     pub only_narrows: bool,
     /// `pillar=` of the job, if it may decide what the minion gets.
     pub given: Map,
@@ -80,7 +81,8 @@ impl Host {
 
     /// The minion with `pillar`, and that of the job laid over it.
     pub(crate) fn minion(&self, pillar: &data::Value) -> Minion {
-        let [grains, options] = [self.inputs.grains.clone(), self.options()].map(|map| from_json(&map.into(), false));
+        let [grains, options] =
+            [self.inputs.grains.clone(), self.options()].map(|map| from_json(&map.into(), false));
         Minion { grains, pillar: self.with_given(pillar), options }
     }
 
@@ -122,43 +124,56 @@ impl Host {
     /// The same for code that a pillar file names.
     fn ask_salt_for_tree(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
         if !self.master.config.host_access {
-            return Err("Python would run on the master: set `pillar_host_access: true` on all masters".into());
+            return Err("Python would run on the master: set `pillar_host_access: \
+                        true` on all masters"
+                .into());
         }
         self.ask_salt(minion, request)
     }
 
     fn is_bridged(&self, function: &str) -> bool {
-        self.master.config.bridge.enabled && !HOST_FUNCTIONS.contains(&function) && !needs_daemons(function)
+        self.master.config.bridge.enabled
+            && !HOST_FUNCTIONS.contains(&function)
+            && !needs_daemons(function)
     }
 
-    /// Whether Salt has an execution function. If it cannot be asked the call is let through, and fails with the reason.
+    /// Whether Salt has an execution function. If it cannot be asked the call is let through, and
+    /// fails with the reason.
     fn salt_has(&self, function: &str) -> bool {
-        let lacks =
-            self.ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Lacks { function, state: false });
+        let lacks = self.ask_salt_for_tree(
+            &self.minion(&map_of::<&str>([])),
+            &Request::Lacks { function, state: false },
+        );
         !lacks.is_ok_and(|reason| reason.is_string())
     }
 
     /// `mine.get`, whose arguments begin at the place `first`.
     fn mine(&self, call: &Invocation, first: usize) -> Result<Value, String> {
         let kind = argument(call, first + 2, "tgt_type").unwrap_or("glob");
-        let kind = TargetKind::named(kind).ok_or_else(|| format!("the tgt_type '{kind}' is not built in"))?;
+        let kind = TargetKind::named(kind)
+            .ok_or_else(|| format!("the tgt_type '{kind}' is not built in"))?;
         let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
         let function = argument(call, first + 1, "fun")?;
         let tables = self.master.tables();
         let budget = &mut *self.target_budget.lock();
 
-        // The matcher is dropped before the next call, so a loop in a template pays for steps but not for memory.
+        // The matcher is dropped before the next call, so a loop in a template pays for steps but
+        // not for memory.
         let matcher = target.stored_matcher(budget).map_err(failed)?;
         let owners = tables.select(&matcher, &Sight::default(), budget).map_err(failed)?;
 
-        let reader = MineReader { minion: &self.inputs.minion, grains: &self.inputs.grains, budget };
-        let entries = tables.gather_mine(&owners, function, Some(reader), MINE_BYTES_MAX).map_err(failed)?;
+        let reader =
+            MineReader { minion: &self.inputs.minion, grains: &self.inputs.grains, budget };
+        let entries =
+            tables.gather_mine(&owners, function, Some(reader), MINE_BYTES_MAX).map_err(failed)?;
         Ok(entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect())
     }
 
     fn command(&self, call: &Invocation) -> Result<Value, String> {
-        if let Some(other) =
-            call.keywords.keys().find(|name| !["cmd", "python_shell", "stdin"].contains(&name.as_str()))
+        if let Some(other) = call
+            .keywords
+            .keys()
+            .find(|name| !["cmd", "python_shell", "stdin"].contains(&name.as_str()))
         {
             return Err(format!("the argument {other} is not built in on masters"));
         }
@@ -166,7 +181,8 @@ impl Host {
         let mut command = shell(line);
         if call.keywords.get("python_shell") == Some(&false.into()) {
             let words = shlex::split(line).unwrap_or_default();
-            let (program, words) = words.split_first().ok_or("the command is empty, or a quote has no end")?;
+            let (program, words) =
+                words.split_first().ok_or("the command is empty, or a quote has no end")?;
             command = Command::new(program);
             command.args(words);
         }
@@ -188,18 +204,28 @@ impl Host {
             "mine.get" => self.mine(&call, 0),
             "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => self.mine(&call, 1),
             function if self.is_bridged(function) => {
-                Ok(self.ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Call(&call))?["value"].clone())
+                Ok(
+                    self.ask_salt_for_tree(
+                        &self.minion(&map_of::<&str>([])),
+                        &Request::Call(&call),
+                    )?["value"]
+                        .clone(),
+                )
             }
-            function if !HOST_FUNCTIONS.contains(&function) => Err("it is not built in on masters".into()),
-            _ if !self.master.config.host_access => {
-                Err("it would run on the master: use ext_pillar, or set `pillar_host_access: true` on all masters"
-                    .into())
+            function if !HOST_FUNCTIONS.contains(&function) => {
+                Err("it is not built in on masters".into())
             }
+            _ if !self.master.config.host_access => Err("it would run on the master: \
+                                                         use ext_pillar, or set \
+                                                         `pillar_host_access: true` on all \
+                                                         masters"
+                .into()),
             "file.file_exists" => Ok(path()?.is_file().into()),
             "file.directory_exists" => Ok(path()?.is_dir().into()),
             "file.read" => {
                 // By a program, for its bounds: the path may be a pipe or a device.
-                let bytes = self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[])?;
+                let bytes =
+                    self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[])?;
                 String::from_utf8(bytes).map(Value::from).map_err(failed)
             }
             _ => self.command(&call),
@@ -224,8 +250,19 @@ impl Answers for Host {
             Question::Call(call) => Answer::Value(self.run_function(call)?),
             Question::Foreign { environment, sls, path, source, data } => {
                 let [grains, pillar, options, names] = data.each_ref().map(unpack);
-                let sls = Foreign { environment: &environment, sls: &sls, path: &path, source: &source, names: &names };
-                Answer::Value(self.ask_salt_for_tree(&Minion { grains, pillar, options }, &Request::from(&sls))?)
+                let sls = Foreign {
+                    environment: &environment,
+                    sls: &sls,
+                    path: &path,
+                    source: &source,
+                    names: &names,
+                };
+                Answer::Value(
+                    self.ask_salt_for_tree(
+                        &Minion { grains, pillar, options },
+                        &Request::from(&sls),
+                    )?,
+                )
             }
             Question::Now => Answer::Value(self.now().timestamp().as_microsecond().into()),
             Question::Random => Answer::Value(self.random().into()),

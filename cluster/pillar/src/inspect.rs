@@ -1,7 +1,8 @@
-//! What operators ask about pillars: whom a target means, where a value comes from, and what is wrong.
+//! What operators ask about pillars: whom a target means, where a value comes from, and what is
+//! wrong.
 //!
-//! **Invariants.** Secrets are masked before anything is shown or matched, so a target cannot spell one out. A target that
-//! depends on what a mask hides is refused.
+//! **Invariants.** Secrets are masked before anything is shown or matched, so a target cannot spell
+//! one out. A target that depends on what a mask hides is refused.
 
 use crate::error::Unrendered;
 use crate::external;
@@ -38,12 +39,14 @@ const ASK_WITHIN: Duration = Duration::from_secs(1);
 const ERRORS_MAX: usize = 20;
 
 impl Pillars {
-    /// The minions in `sight` that a target means. One that never reported its grains has no pillar, and is not meant by it.
+    /// The minions in `sight` that a target means. One that never reported its grains has no
+    /// pillar, and is not meant by it.
     ///
     /// # Errors
     ///
-    /// If the answer depends on a pillar that does not render, or on a secret: `not I@role:db` must not hit a database for that.
-    /// Also if matching exceeds `budget`. Long matching takes the turns of `caller` at `workers`.
+    /// If the answer depends on a pillar that does not render, or on a secret: `not I@role:db` must
+    /// not hit a database for that. Also if matching exceeds `budget`. Long matching takes the
+    /// turns of `caller` at `workers`.
     pub async fn resolve(
         &self,
         matcher: Matcher,
@@ -56,7 +59,9 @@ impl Pillars {
         let revisions = &self.current().await.map_err(for_admins)?;
         let mut seen = self.master.tables().accepted();
         seen.retain(|(_, minion)| sight.has(minion));
-        let decide = |(ordinal, minion)| async move { (self.is_meant(&minion, target, revisions).await, ordinal) };
+        let decide = |(ordinal, minion)| async move {
+            (self.is_meant(&minion, target, revisions).await, ordinal)
+        };
         let mut answers = stream::iter(seen).map(decide).buffered(self.at_once());
         let mut meant = RoaringBitmap::new();
         while let Some((is_meant, ordinal)) = answers.next().await {
@@ -65,7 +70,8 @@ impl Pillars {
         Ok(meant)
     }
 
-    /// The pillar of a minion, rendered now; or one `key` of it, with the places that made its value. For admins.
+    /// The pillar of a minion, rendered now; or one `key` of it, with the places that made its
+    /// value. For admins.
     pub async fn view(
         &self,
         minion: &MinionId,
@@ -73,30 +79,48 @@ impl Pillars {
         key: Option<String>,
     ) -> Result<PillarView, ApiError> {
         if !self.has_pillar(minion) {
-            let message = format!("{minion} is not accepted, or has never attached: see `saltern minion list`");
+            let message = format!(
+                "{minion} is not accepted, or has never attached: see `saltern minion list`"
+            );
             return Err(ApiError::new(ApiErrorCode::NotFound, message));
         }
-        let order = Order::of_admin(minion, &self.current().await.map_err(for_admins)?, environment.as_ref());
+        let order = Order::of_admin(
+            minion,
+            &self.current().await.map_err(for_admins)?,
+            environment.as_ref(),
+        );
         let absent = format!(
             "the pillar of {minion} has no key '{:.200}': see `saltern pillar show {minion}`",
             key.as_deref().unwrap_or("")
         );
-        let view = self.with(order, move |rendering| view(&rendering, key.as_deref())).await.map_err(for_admins)?;
+        let view = self
+            .with(order, move |rendering| view(&rendering, key.as_deref()))
+            .await
+            .map_err(for_admins)?;
         view.ok_or_else(|| ApiError::new(ApiErrorCode::NotFound, absent))
     }
 
-    /// Warnings for one who pushes `revision`, which is in this master's repository: the minions whose pillar it breaks.
-    pub async fn check(&self, environment: &Environment, revision: ObjectId, for_admin: bool) -> Vec<String> {
+    /// Warnings for one who pushes `revision`, which is in this master's repository: the minions
+    /// whose pillar it breaks.
+    pub async fn check(
+        &self,
+        environment: &Environment,
+        revision: ObjectId,
+        for_admin: bool,
+    ) -> Vec<String> {
         let mut revisions = self.master.tables().revisions().pillar;
         revisions.insert(environment.clone(), revision);
-        let PillarReport { mut errors, rendered, skipped, .. } = self.render_all(&revisions, None, for_admin).await;
+        let PillarReport { mut errors, rendered, skipped, .. } =
+            self.render_all(&revisions, None, for_admin).await;
         if self.unmerged(&revisions).await.contains(&environment.to_string()) {
-            // Others must not try their templates on the secrets of minions that `base` does not give them.
+            // Others must not try their templates on the secrets of minions that `base` does not
+            // give them.
             if for_admin && errors.is_empty() {
                 errors = self.render_all(&revisions, Some(environment), true).await.errors;
             }
             errors.push(format!(
-                "this top.sls counts only with pillarenv={environment} of an admin: name {environment} in that of base, or see pillar_merge_top_files"
+                "this top.sls counts only with pillarenv={environment} of an admin: \
+                 name {environment} in that of base, or see pillar_merge_top_files"
             ));
         }
         if skipped > 0 {
@@ -130,7 +154,8 @@ impl Pillars {
         if self.master.config.external.is_empty() { TURNS_MAX / 2 } else { RENDERINGS_MAX / 2 }
     }
 
-    /// The environments with a top file that counts only under `pillarenv`, unless that of `base` speaks for them.
+    /// The environments with a top file that counts only under `pillarenv`, unless that of `base`
+    /// speaks for them.
     async fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
         let mut others = self.master.unmerged(revisions);
         if others.is_empty() {
@@ -141,11 +166,24 @@ impl Pillars {
         let look = move || {
             let snapshot = master.snapshot(&revisions).ok()?;
             others.retain(|environment| matches!(snapshot.id(environment, TOP), Ok(Some(_))));
-            let base = String::from_utf8(snapshot.read(BASE, TOP).ok()?.unwrap_or_default()).ok()?;
-            others.retain(|environment| !base.lines().any(|line| line.starts_with(&format!("{environment}:"))));
+            let base =
+                String::from_utf8(snapshot.read(BASE, TOP).ok()?.unwrap_or_default()).ok()?;
+            others.retain(|environment| {
+                !base.lines().any(|line| line.starts_with(&format!("{environment}:")))
+            });
             Some(others)
         };
-        self.master.files.consensus().group().machine().disk_work().run(look).await.ok().flatten().unwrap_or_default()
+        self.master
+            .files
+            .consensus()
+            .group()
+            .machine()
+            .disk_work()
+            .run(look)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_default()
     }
 
     fn has_pillar(&self, minion: &MinionId) -> bool {
@@ -161,24 +199,34 @@ impl Pillars {
         let unrendered = |error: Unrendered| {
             let cause = self.told(&error, minion);
             error.failure(format!(
-                "the target needs the pillar of {minion}: {cause}; mend it, or add 'and not {minion}' with -C"
+                "the target needs the pillar of {minion}: {cause}; \
+                 mend it, or add 'and not {minion}' with -C"
             ))
         };
 
-        let grains = Arc::new(self.master.tables().grains(minion).map_err(|error| unrendered(error.into()))?);
+        let grains = Arc::new(
+            self.master.tables().grains(minion).map_err(|error| unrendered(error.into()))?,
+        );
         let answer = target.decides(minion, &grains, Value::Null).await?;
         if answer.is_none() && has_reported(&grains) {
-            let pillar = self.with(Order::plain(minion, revisions), |rendering| masked(&rendering)).await;
+            let pillar =
+                self.with(Order::plain(minion, revisions), |rendering| masked(&rendering)).await;
             let (pillar, _place) = pillar.map_err(unrendered)?;
             let answer = target.decides(minion, &grains, pillar).await?;
-            let cause = "what the target compares holds a secret, and only KEY:* can be asked of that";
+            let cause =
+                "what the target compares holds a secret, and only KEY:* can be asked of that";
             return answer.ok_or_else(|| unrendered(Unrendered::plainly(cause)));
         }
         Ok(answer == Some(true))
     }
 
     /// Renders for as many minions as there is time for.
-    async fn render_all(&self, revisions: &Revisions, only: Option<&Environment>, for_admin: bool) -> PillarReport {
+    async fn render_all(
+        &self,
+        revisions: &Revisions,
+        only: Option<&Environment>,
+        for_admin: bool,
+    ) -> PillarReport {
         let minions = self.master.tables().accepted();
         let mut report = PillarReport { skipped: minions.len() as u64, ..PillarReport::default() };
         let render = |(_, minion)| async move {
@@ -191,8 +239,10 @@ impl Pillars {
             });
             Some((rendered.await.err(), minion))
         };
-        let results =
-            stream::iter(minions).map(render).buffer_unordered(CHECKS_MAX).take_until(tokio::time::sleep(CHECK_WITHIN));
+        let results = stream::iter(minions)
+            .map(render)
+            .buffer_unordered(CHECKS_MAX)
+            .take_until(tokio::time::sleep(CHECK_WITHIN));
         let mut by_cause: BTreeMap<String, BTreeMap<MinionId, Unrendered>> = BTreeMap::new();
         for result in results.collect::<Vec<_>>().await {
             report.skipped -= 1;
@@ -203,7 +253,11 @@ impl Pillars {
         }
         for (cause, mut minions) in by_cause.into_iter().take(ERRORS_MAX) {
             let Some((first, error)) = minions.pop_first() else { continue };
-            let others = if minions.is_empty() { String::new() } else { format!(" and {} more", minions.len()) };
+            let others = if minions.is_empty() {
+                String::new()
+            } else {
+                format!(" and {} more", minions.len())
+            };
             let cause = if for_admin { cause } else { error.without_cause(&first) };
             report.errors.push(format!("the pillar of {first}{others} does not render: {cause}"));
         }
@@ -212,10 +266,15 @@ impl Pillars {
 
     /// Top files are rendered for the first minion that there is.
     async fn exposed(&self, revisions: &Revisions) -> Vec<String> {
-        let first = self.master.tables().accepted().into_iter().find(|(_, minion)| self.has_pillar(minion));
+        let first =
+            self.master.tables().accepted().into_iter().find(|(_, minion)| self.has_pillar(minion));
         let Some((_, minion)) = first else { return Vec::new() };
         let look = self.with(Order::plain(&minion, revisions), |rendering| rendering.exposed());
-        tokio::time::timeout(CHECK_WITHIN * 2, look).await.ok().and_then(Result::ok).unwrap_or_default()
+        tokio::time::timeout(CHECK_WITHIN * 2, look)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default()
     }
 
     /// The masters that answer, and have other settings than this one.
@@ -227,8 +286,12 @@ impl Pillars {
         let mut others = master_list.map(|master_list| master_list.masters).unwrap_or_default();
         others.retain(|master| master.id != consensus.id());
         let asked = others.into_iter().map(|master| async move {
-            let answer = consensus.mesh().ask(master.id, Channel::Work, &Request::PillarSettings, ASK_WITHIN).await;
-            matches!(answer, Ok(Response::PillarSettings(digest)) if digest != *own).then_some(master.name)
+            let answer = consensus
+                .mesh()
+                .ask(master.id, Channel::Work, &Request::PillarSettings, ASK_WITHIN)
+                .await;
+            matches!(answer, Ok(Response::PillarSettings(digest)) if digest != *own)
+                .then_some(master.name)
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()
     }
@@ -254,13 +317,16 @@ fn for_admins(error: Unrendered) -> ApiError {
     error.failure(error.cause().into())
 }
 
-/// Returns the pillar with its secrets masked. If it is large, it comes with the place that it needs until it is dropped.
+/// Returns the pillar with its secrets masked. If it is large, it comes with the place that it
+/// needs until it is dropped.
 fn masked(rendering: &Rendering) -> Result<(Value, Option<OwnedSemaphorePermit>), Unrendered> {
     let rendered = rendering.cached(None)?;
     let own_place = rendering.host.large_place.lock().take();
-    let place = own_place.or_else(|| rendering.host.master.workers.large.admit(rendered.encoded.len()));
+    let place =
+        own_place.or_else(|| rendering.host.master.workers.large.admit(rendered.encoded.len()));
 
-    let pillar: Pillar = decode(&rendered.encoded).map_err(|error| Unrendered::plainly(error.to_string()))?;
+    let pillar: Pillar =
+        decode(&rendered.encoded).map_err(|error| Unrendered::plainly(error.to_string()))?;
     let mut data = unpack_to_json(pillar.data);
     rendering.host.secrets.hide(pillar.derived.into_iter().chain(pillar.secrets.into_values()));
     rendering.host.secrets.mask_json(&mut data);

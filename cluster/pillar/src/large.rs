@@ -1,7 +1,7 @@
 //! Lets a master hold only one large pillar in decoded form at a time.
 //!
-//! Decoded, the largest pillar takes about 100 MiB with its buffers, and several renderings run at once. So a large one stays encoded,
-//! in its worker or in the cache, until it has the one place.
+//! Decoded, the largest pillar takes about 100 MiB with its buffers, and several renderings run at
+//! once. So a large one stays encoded, in its worker or in the cache, until it has the one place.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -6,11 +6,13 @@
 //!   ext_pillar, gpg, sops ──────────────┘                                        └─▶ inspect: targets, explain, checks; masked
 //! ```
 //!
-//! **Invariants.** Who gets what follows from the truth alone: a minion chooses neither its id, its labels, a revision nor
-//! `pillar=`, and its `pillarenv` only narrows. A source that fails makes the whole pillar fail (P16). Nothing that is rendered is written to this master's disk.
-//! No template is parsed or rendered in the master's own process.
+//! **Invariants.** Who gets what follows from the truth alone: a minion chooses neither its id, its
+//! labels, a revision nor `pillar=`, and its `pillarenv` only narrows. A source that fails makes
+//! the whole pillar fail (P16). Nothing that is rendered is written to this master's disk. No
+//! template is parsed or rendered in the master's own process.
 //!
-//! **Caveats.** Grains other than `id` and `labels` are the minion's own word. Settings and keys are files of each master.
+//! **Caveats.** Grains other than `id` and `labels` are the minion's own word. Settings and keys
+//! are files of each master.
 
 mod bridge;
 mod cache;

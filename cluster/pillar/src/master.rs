@@ -22,11 +22,12 @@ use saltern_wire::pillar::{Labels, SecretRecord};
 use saltern_wire::{LogicalTime, MinionId};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
-use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use zeroize::Zeroizing;
 
-/// Snapshots that are kept: the current one, one that is being pushed, and those of jobs from before.
+/// Snapshots that are kept: the current one, one that is being pushed, and those of jobs from
+/// before.
 const SNAPSHOTS_MAX: NonZeroUsize = NonZeroUsize::new(4).expect("not zero");
 
 pub(crate) struct Master {
@@ -53,13 +54,33 @@ struct Opened {
 }
 
 impl Master {
-    pub(crate) fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io, programs: Programs) -> Self {
-        let decrypter = Decrypter::new(programs.clone(), config.gpg_keydir.clone(), config.host_access);
+    pub(crate) fn new(
+        config: PillarConfig,
+        files: Files,
+        ring: Arc<Keyring>,
+        io: Io,
+        programs: Programs,
+    ) -> Self {
+        let decrypter =
+            Decrypter::new(programs.clone(), config.gpg_keydir.clone(), config.host_access);
         let workers = Workers::new(config.worker.clone(), io.clock.clone());
         let (cache, renderings, secrets) = Default::default();
         let snapshots = Mutex::new(LruCache::new(SNAPSHOTS_MAX));
         let bridges = Bridges::new(config.bridge.clone(), io.clock.clone());
-        Self { bridges, workers, config, files, ring, io, programs, decrypter, cache, renderings, snapshots, secrets }
+        Self {
+            bridges,
+            workers,
+            config,
+            files,
+            ring,
+            io,
+            programs,
+            decrypter,
+            cache,
+            renderings,
+            snapshots,
+            secrets,
+        }
     }
 
     pub(crate) fn tables(&self) -> &Tables {
@@ -75,28 +96,37 @@ impl Master {
             return Ok(Arc::clone(cached));
         }
 
-        let snapshot = Snapshot::open(&self.files, revisions).map_err(|error| Unrendered::Later(error.to_string()))?;
+        let snapshot = Snapshot::open(&self.files, revisions)
+            .map_err(|error| Unrendered::Later(error.to_string()))?;
         let snapshot = Arc::new(snapshot);
         snapshots.put(revisions.clone(), Arc::clone(&snapshot));
         Ok(snapshot)
     }
 
-    /// The environments whose top file counts only under an admin's `pillarenv`: the right to push one must not reach every minion.
+    /// The environments whose top file counts only under an admin's `pillarenv`: the right to push
+    /// one must not reach every minion.
     pub(crate) fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
         let others = revisions.iter().filter(|(name, _)| name.as_str() != BASE);
-        let unmerged = others
-            .filter(|(name, commit)| !self.config.merges_tops.unwrap_or_else(|| self.is_configured(name, **commit)));
+        let unmerged = others.filter(|(name, commit)| {
+            !self.config.merges_tops.unwrap_or_else(|| self.is_configured(name, **commit))
+        });
         unmerged.map(|(name, _)| name.to_string()).collect()
     }
 
-    /// Whether all of a revision comes from sources that `master.yaml` names, as everything does in Salt.
+    /// Whether all of a revision comes from sources that `master.yaml` names, as everything does in
+    /// Salt.
     fn is_configured(&self, environment: &Environment, commit: ObjectId) -> bool {
-        let Some(record) = self.tables().environment(TreeKind::Pillar, environment) else { return false };
+        let Some(record) = self.tables().environment(TreeKind::Pillar, environment) else {
+            return false;
+        };
         let is_named = |source: &Source| source.kind.is_configured();
-        record.revisions().any(|revision| revision.commit == commit && revision.sources.iter().all(is_named))
+        record
+            .revisions()
+            .any(|revision| revision.commit == commit && revision.sources.iter().all(is_named))
     }
 
-    /// The secrets that are given to a minion. One that does not open is missing, which fails the templates that read it.
+    /// The secrets that are given to a minion. One that does not open is missing, which fails the
+    /// templates that read it.
     pub(crate) fn secrets_of(
         &self,
         minion: &MinionId,
@@ -107,11 +137,13 @@ impl Master {
         if changed != opened.changed {
             let sealed = self.tables().sealed_secrets()?;
             let keys = DataKeys::of(self.tables(), &self.ring)?;
-            let values = sealed.iter().filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
+            let values = sealed
+                .iter()
+                .filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
             *opened = Opened { changed, values: values.collect() };
         }
-        let given = opened.values.iter().filter(|(record, _)| record.readers.include(minion, labels));
+        let given =
+            opened.values.iter().filter(|(record, _)| record.readers.include(minion, labels));
         Ok(given.map(|(record, value)| (record.name.clone(), value.to_string())).collect())
     }
 }
-

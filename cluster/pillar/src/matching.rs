@@ -16,11 +16,17 @@ pub(crate) struct PillarTarget<'a> {
 }
 
 impl<'a> PillarTarget<'a> {
-    pub(crate) fn new(matcher: Matcher, budget: Budget, workers: &'a FairWorkers, caller: &'a str) -> Self {
+    pub(crate) fn new(
+        matcher: Matcher,
+        budget: Budget,
+        workers: &'a FairWorkers,
+        caller: &'a str,
+    ) -> Self {
         Self { matcher: Arc::new(matcher), budget: Arc::new(Mutex::new(budget)), workers, caller }
     }
 
-    /// Returns whether the target means `minion`; `None` if that depends on a secret, or on a `pillar` that is given as null.
+    /// Returns whether the target means `minion`; `None` if that depends on a secret, or on a
+    /// `pillar` that is given as null.
     pub(crate) async fn decides(
         &self,
         minion: &MinionId,

@@ -19,14 +19,16 @@ use saltern_wire::pillar::{LABELS_GRAIN, Origin, Pillar, set_labels};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, Value as Json, encode};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// For how long targets and checks go by a pillar whose sources may have changed without notice. Runs never do.
+/// For how long targets and checks go by a pillar whose sources may have changed without notice.
+/// Runs never do.
 const RECENT: Duration = Duration::from_secs(600);
 
-/// Memory of a pillar, in bytes, above which its rendering keeps its turn while it waits: few such are held at a time.
+/// Memory of a pillar, in bytes, above which its rendering keeps its turn while it waits: few such
+/// are held at a time.
 const LIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// Which pillar is wanted.
@@ -36,9 +38,11 @@ pub(crate) struct Order {
     pub revisions: Revisions,
     /// `pillarenv`.
     pub environment: Option<String>,
-    /// Whether an admin chose `environment`. Its own top file then counts, unless that of `base` names the environment.
+    /// Whether an admin chose `environment`. Its own top file then counts, unless that of `base`
+    /// names the environment.
     pub is_environment_of_admin: bool,
-    /// `pillar=` of the job, if it may decide what the minion gets. The minion lays it over the result in any case.
+    /// `pillar=` of the job, if it may decide what the minion gets. The minion lays it over the
+    /// result in any case.
     pub given: Map,
     /// The grains to render with; `None` for those that the minion has when the rendering begins.
     pub grains: Option<Map>,
@@ -58,7 +62,11 @@ impl Order {
     }
 
     /// The same under a `pillarenv` that an admin chose.
-    pub(crate) fn of_admin(minion: &MinionId, revisions: &Revisions, environment: Option<&Environment>) -> Self {
+    pub(crate) fn of_admin(
+        minion: &MinionId,
+        revisions: &Revisions,
+        environment: Option<&Environment>,
+    ) -> Self {
         let environment = environment.map(ToString::to_string);
         Self { environment, is_environment_of_admin: true, ..Self::plain(minion, revisions) }
     }
@@ -75,8 +83,13 @@ pub(crate) struct Rendering {
 }
 
 impl Rendering {
-    pub(crate) fn prepare(master: &Arc<Master>, order: Order, turn: Turn) -> Result<Self, Unrendered> {
-        let Order { minion, revisions, environment, is_environment_of_admin, given, grains } = order;
+    pub(crate) fn prepare(
+        master: &Arc<Master>,
+        order: Order,
+        turn: Turn,
+    ) -> Result<Self, Unrendered> {
+        let Order { minion, revisions, environment, is_environment_of_admin, given, grains } =
+            order;
         let mut grains = grains.map_or_else(|| master.tables().grains(&minion), Ok)?;
         let labels = master.tables().labels(&minion)?;
         if !has_reported(&grains) {
@@ -88,7 +101,8 @@ impl Rendering {
         if is_environment_of_admin {
             unmerged.retain(|name| Some(name) != environment.as_ref());
         }
-        let only_narrows = environment.is_some() && !is_environment_of_admin && !master.config.trusts_pillarenv;
+        let only_narrows =
+            environment.is_some() && !is_environment_of_admin && !master.config.trusts_pillarenv;
         let inputs = Inputs {
             secrets: master.secrets_of(&minion, &labels)?,
             minion,
@@ -124,7 +138,9 @@ impl Rendering {
             None => entry.result.is_ok() && (!entry.reads.volatile || now < entry.made + RECENT),
         };
         let held = master.cache.lock().get(&inputs.minion);
-        let found = held.iter().find(|entry| entry.inputs == digest && is_recent(entry) && entry.holds_at(snapshot));
+        let found = held
+            .iter()
+            .find(|entry| entry.inputs == digest && is_recent(entry) && entry.holds_at(snapshot));
         found.map(|entry| entry.result.clone()).transpose()
     }
 
@@ -167,7 +183,8 @@ impl Rendering {
         };
         match self.unnarrowed_tree() {
             Ok(tree) => merging.unnarrowed = tree,
-            // An error in the environment that the reader asked for says more than one in another environment.
+            // An error in the environment that the reader asked for says more than one in another
+            // environment.
             Err(error) => return Err(merging.add_tree().err().unwrap_or(error)),
         }
 
@@ -177,15 +194,18 @@ impl Rendering {
         }
         let merged = steps.iter().try_for_each(|step| step(&mut merging));
         if self.host.snapshot.is_damaged() {
-            return Err(Unrendered::Later("this master cannot read its copy of the pillar: ask another one".into()));
+            return Err(Unrendered::Later(
+                "this master cannot read its copy of the pillar: ask another one".into(),
+            ));
         }
         merged.map(|()| merging)
     }
 
-    /// Renders the tree of all environments, if external sources must see that instead of the part that `pillarenv` picks.
+    /// Renders the tree of all environments, if external sources must see that instead of the part
+    /// that `pillarenv` picks.
     ///
-    /// A source may take its path from the pillar. If one environment overrides the key that another one sets, a reader could
-    /// otherwise choose between the two paths.
+    /// A source may take its path from the pillar. If one environment overrides the key that
+    /// another one sets, a reader could otherwise choose between the two paths.
     fn unnarrowed_tree(&self) -> Result<Option<Json>, Unrendered> {
         let config = &self.host.master.config;
         if !self.host.inputs.only_narrows || config.external.is_empty() || config.external_first {
@@ -215,10 +235,13 @@ impl Rendering {
 
     fn note_files(&self, files: BTreeMap<String, BTreeSet<String>>) -> Result<(), Unrendered> {
         let Host { snapshot, reads, .. } = &*self.host;
-        // An environment that appears ends every entry, so that those which do not exist need no note.
+        // An environment that appears ends every entry, so that those which do not exist need no
+        // note.
         for environment in snapshot.revisions.keys().map(|name| name.as_str()) {
             for path in files.get(environment).into_iter().flatten() {
-                let id = snapshot.id(environment, path).map_err(|error| Unrendered::Later(error.to_string()))?;
+                let id = snapshot
+                    .id(environment, path)
+                    .map_err(|error| Unrendered::Later(error.to_string()))?;
                 reads.lock().files.insert((environment.into(), path.clone()), id);
             }
         }
@@ -229,13 +252,20 @@ impl Rendering {
         let Inputs { labels, secrets, .. } = &self.host.inputs;
         let mut derived = self.host.secrets.hidden();
         derived.retain(|text| secrets.values().all(|value| value != text));
-        let pillar =
-            Pillar { tops: self.tops(&data)?, data, labels: labels.clone(), secrets: secrets.clone(), derived };
+        let pillar = Pillar {
+            tops: self.tops(&data)?,
+            data,
+            labels: labels.clone(),
+            secrets: secrets.clone(),
+            derived,
+        };
         check_depth([&pillar.data]).map_err(|error| Unrendered::plainly(error.to_string()))?;
         let encoded = encode(&pillar);
         if encoded.len() > PILLAR_BYTES_MAX {
-            let cause =
-                format!("it has {} bytes, the limit is {PILLAR_BYTES_MAX}: serve large data as files", encoded.len());
+            let cause = format!(
+                "it has {} bytes, the limit is {PILLAR_BYTES_MAX}: serve large data as files",
+                encoded.len()
+            );
             return Err(Unrendered::plainly(cause));
         }
         Ok(encoded)
@@ -248,10 +278,9 @@ impl Rendering {
             return Ok(BTreeMap::new());
         }
         host.note_volatile();
-        host.master
-            .bridges
-            .tops(host, &host.minion(&unpack(packed)))
-            .map_err(|cause| Unrendered::of_source("master_tops", &format!("master_tops {cause}"), &host.secrets))
+        host.master.bridges.tops(host, &host.minion(&unpack(packed))).map_err(|cause| {
+            Unrendered::of_source("master_tops", &format!("master_tops {cause}"), &host.secrets)
+        })
     }
 }
 
@@ -262,7 +291,8 @@ pub(crate) struct Merging<'a> {
     pub origins: Vec<Origin>,
     /// The paths that templates looked at, by environment.
     files: BTreeMap<String, BTreeSet<String>>,
-    /// What external sources see in the place of `data`, packed. See [`Rendering::unnarrowed_tree`].
+    /// What external sources see in the place of `data`, packed. See
+    /// [`Rendering::unnarrowed_tree`].
     unnarrowed: Option<Json>,
     rendering: &'a Rendering,
     key: Option<&'a str>,
@@ -274,15 +304,21 @@ impl Merging<'_> {
         let so_far = unpack(&self.data);
         let environment = host.inputs.environment.clone();
         let key = self.key.map(str::to_owned);
-        let tree = self.rendering.perform(Task::Render { subject: host.subject(&so_far), environment, key })?;
+        let tree = self.rendering.perform(Task::Render {
+            subject: host.subject(&so_far),
+            environment,
+            key,
+        })?;
         if tree.weight > LIGHT_BYTES_MAX {
             host.turn.hold();
         }
-        // It has its turn for good by now, so it never waits for one while others wait for this place.
+        // It has its turn for good by now, so it never waits for one while others wait for this
+        // place.
         *host.large_place.lock() = tree.large_place.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
         self.origins.extend(tree.origins);
         self.files = tree.files;
-        self.data = if so_far.is_true() { self.merged(&so_far, &unpack(&tree.data))? } else { tree.data };
+        self.data =
+            if so_far.is_true() { self.merged(&so_far, &unpack(&tree.data))? } else { tree.data };
         Ok(())
     }
 
@@ -300,8 +336,14 @@ impl Merging<'_> {
             let place = format!("ext_pillar {number} ({})", source.name);
             let so_far = unpack(&self.data);
             let unnarrowed = self.unnarrowed.as_ref().map(unpack);
-            let data = external::read(host, source, &host.with_given(unnarrowed.as_ref().unwrap_or(&so_far)))
-                .map_err(|cause| Unrendered::of_source(&place, &format!("{place}: {cause}"), &host.secrets))?;
+            let data = external::read(
+                host,
+                source,
+                &host.with_given(unnarrowed.as_ref().unwrap_or(&so_far)),
+            )
+            .map_err(|cause| {
+                Unrendered::of_source(&place, &format!("{place}: {cause}"), &host.secrets)
+            })?;
             if let Some(value) = self.key.and_then(|key| find(&data, &key.into(), ":")) {
                 self.origins.push(Origin {
                     environment: String::new(),

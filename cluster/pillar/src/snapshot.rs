@@ -8,8 +8,8 @@ use saltern_wire::files::{EntryKind, Environment, ObjectId, TreeKind, split_path
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Bytes of files that a snapshot keeps. Further ones are read each time.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -33,17 +33,32 @@ impl Snapshot {
         for (environment, revision) in revisions {
             let repository = Arc::clone(files.repository(TreeKind::Pillar));
             let view = View::open_with(repository, *revision, files.tree_cache(TreeKind::Pillar));
-            views.insert(environment.to_string(), view.inspect_err(|error| files.report(TreeKind::Pillar, error))?);
+            views.insert(
+                environment.to_string(),
+                view.inspect_err(|error| files.report(TreeKind::Pillar, error))?,
+            );
         }
         let revisions = revisions.clone();
         let files = files.clone();
-        Ok(Self { revisions, files, views, contents: RwLock::default(), bytes_read: 0.into(), damaged: false.into() })
+        Ok(Self {
+            revisions,
+            files,
+            views,
+            contents: RwLock::default(),
+            bytes_read: 0.into(),
+            damaged: false.into(),
+        })
     }
 
     /// The id of a file's content; `None` if there is no such file.
     pub(crate) fn id(&self, environment: &str, path: &str) -> io::Result<Option<ObjectId>> {
-        let Some(view) = self.views.get(environment).filter(|_| split_path(path).is_ok()) else { return Ok(None) };
-        Ok(self.checked(view.entry(path))?.filter(|entry| entry.kind.is_file()).map(|entry| entry.id))
+        let Some(view) = self.views.get(environment).filter(|_| split_path(path).is_ok()) else {
+            return Ok(None);
+        };
+        Ok(self
+            .checked(view.entry(path))?
+            .filter(|entry| entry.kind.is_file())
+            .map(|entry| entry.id))
     }
 
     /// Whether the repository has failed. Then errors are this master's, and not those of the tree.
@@ -71,8 +86,15 @@ impl Tree for Snapshot {
             return Ok(Some(content.clone()));
         }
         let repository = self.files.repository(TreeKind::Pillar);
-        if self.checked(repository.infos(&[id]))?.iter().flatten().any(|info| info.size > PILLAR_BYTES_MAX as u64) {
-            return Err(io::Error::other(format!("{path} has more than {PILLAR_BYTES_MAX} bytes: serve it as a file")));
+        if self
+            .checked(repository.infos(&[id]))?
+            .iter()
+            .flatten()
+            .any(|info| info.size > PILLAR_BYTES_MAX as u64)
+        {
+            return Err(io::Error::other(format!(
+                "{path} has more than {PILLAR_BYTES_MAX} bytes: serve it as a file"
+            )));
         }
         let content = self.checked(repository.read(id))?.content;
         if self.bytes_read.fetch_add(content.len(), Ordering::Relaxed) < KEPT_BYTES_MAX {
@@ -84,8 +106,9 @@ impl Tree for Snapshot {
     fn list(&self, environment: &str) -> io::Result<Vec<String>> {
         let Some(view) = self.views.get(environment) else { return Ok(Vec::new()) };
         let entries = self.checked(view.list(""))?.into_iter();
-        let mut paths: Vec<String> =
-            entries.map(|(path, entry)| if entry.kind == EntryKind::Directory { path + "/" } else { path }).collect();
+        let mut paths: Vec<String> = entries
+            .map(|(path, entry)| if entry.kind == EntryKind::Directory { path + "/" } else { path })
+            .collect();
         paths.sort_unstable();
         Ok(paths)
     }

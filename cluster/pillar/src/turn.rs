@@ -1,4 +1,5 @@
-//! The right to use a worker, a processor and much memory, which a rendering gives up while it waits for a server.
+//! The right to use a worker, a processor and much memory, which a rendering gives up while it
+//! waits for a server.
 
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Revisions as operators read them: lists, content and differences.
 //!
-//! Lists and differences come in pages, sorted by path, because an answer stays in memory until its client has read it.
+//! Lists and differences come in pages, sorted by path, because an answer stays in memory until its
+//! client has read it.
 
 use crate::publish::{Pusher, Sources, invalid, no_environment};
 use saltern_repository::layer::{self, Checked};
@@ -24,7 +25,8 @@ const DIFFS_MAX: usize = 100;
 /// Bytes of diffs after which no further lines are compared for an answer.
 const DIFFS_BYTES_MAX: usize = 2 << 20;
 
-/// About the most bytes of JSON in one page. Even with the longest paths, a page that is not the last has over 1,000 entries.
+/// About the most bytes of JSON in one page. Even with the longest paths, a page that is not the
+/// last has over 1,000 entries.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// The JSON of one [`FileView`] without its path, in bytes.
@@ -52,22 +54,34 @@ impl Browser<'_> {
     /// Its usable revisions, newest first.
     pub fn log(&self) -> Result<Vec<FileRevision>, ApiError> {
         let record = self.sources.consensus().tables().environment(self.tree, &self.environment);
-        Ok(record.ok_or_else(|| no_environment(self.tree, &self.environment))?.revisions().cloned().collect())
+        Ok(record
+            .ok_or_else(|| no_environment(self.tree, &self.environment))?
+            .revisions()
+            .cloned()
+            .collect())
     }
 
-    /// One page of what stands at and below `path` in the revision whose id begins with `at`, or in the current one. It begins
-    /// behind the path `after`.
-    pub async fn list(&self, at: Option<&str>, path: &str, after: String) -> Result<Vec<FileView>, ApiError> {
+    /// One page of what stands at and below `path` in the revision whose id begins with `at`, or in
+    /// the current one. It begins behind the path `after`.
+    pub async fn list(
+        &self,
+        at: Option<&str>,
+        path: &str,
+        after: String,
+    ) -> Result<Vec<FileView>, ApiError> {
         let path = split_path(path).map_err(invalid)?.join("/");
         let commit = self.find(at)?.0;
         let must_exist = !path.is_empty() && after.is_empty();
 
         let top = path.clone();
-        let found = self.read(&[commit], move |repository| list_page(repository, commit, &top, &after)).await?;
+        let found = self
+            .read(&[commit], move |repository| list_page(repository, commit, &top, &after))
+            .await?;
         if found.is_empty() && must_exist { Err(self.no_file(&path)) } else { Ok(found) }
     }
 
-    /// The size and content of a file. The content comes while the future runs, and ends early after a failure.
+    /// The size and content of a file. The content comes while the future runs, and ends early
+    /// after a failure.
     pub async fn content(
         &self,
         at: Option<&str>,
@@ -78,7 +92,10 @@ impl Browser<'_> {
         let look = move |repository: &Arc<dyn Repository>| {
             let entry = View::open(Arc::clone(repository), commit)?.entry(&wanted)?;
             let Some(file) = entry.filter(|entry| entry.kind.is_file()) else { return Ok(None) };
-            Ok(Some((file.id, repository.infos(&[file.id])?[0].ok_or(RepositoryError::Missing(file.id))?.size)))
+            Ok(Some((
+                file.id,
+                repository.infos(&[file.id])?[0].ok_or(RepositoryError::Missing(file.id))?.size,
+            )))
         };
         let (id, size) = self.read(&[commit], look).await?.ok_or_else(|| self.no_file(path))?;
         let turn = self.sources.turn_to_read(&self.reader, self.tree).await?;
@@ -87,11 +104,12 @@ impl Browser<'_> {
         let tree = self.tree;
         let mut writer = SyncIoBridge::new(writer);
         let copy = async move {
-            let copied = sources.with(tree, move |repository| match repository.copy(id, &mut writer) {
-                // A reader that went away is no reason to verify the repository.
-                Err(RepositoryError::Io(_)) => Ok(()),
-                other => other,
-            });
+            let copied =
+                sources.with(tree, move |repository| match repository.copy(id, &mut writer) {
+                    // A reader that went away is no reason to verify the repository.
+                    Err(RepositoryError::Io(_)) => Ok(()),
+                    other => other,
+                });
             if let Err(failure) = copied.await {
                 tracing::warn!(%failure, "a file was not sent to its end");
             }
@@ -100,12 +118,20 @@ impl Browser<'_> {
         Ok((size, content, copy))
     }
 
-    /// The files that differ between `from` (by default the revision before `to`) and `to` (by default the current one).
-    /// Returns one page, which begins behind the path `after`.
-    pub async fn diff(&self, from: Option<&str>, to: Option<&str>, after: String) -> Result<Vec<FileChange>, ApiError> {
+    /// The files that differ between `from` (by default the revision before `to`) and `to` (by
+    /// default the current one). Returns one page, which begins behind the path `after`.
+    pub async fn diff(
+        &self,
+        from: Option<&str>,
+        to: Option<&str>,
+        after: String,
+    ) -> Result<Vec<FileChange>, ApiError> {
         let (to, before) = self.find(to)?;
         let from = if from.is_some() { Some(self.find(from)?.0) } else { before };
-        self.read(&[to, from.unwrap_or(to)], move |repository| changes(repository, from, to, &after)).await
+        self.read(&[to, from.unwrap_or(to)], move |repository| {
+            changes(repository, from, to, &after)
+        })
+        .await
     }
 
     async fn read<T: Send + 'static>(
@@ -126,7 +152,9 @@ impl Browser<'_> {
     fn find(&self, digits: Option<&str>) -> Result<(ObjectId, Option<ObjectId>), ApiError> {
         let log: Vec<ObjectId> = self.log()?.iter().map(|revision| revision.commit).collect();
         let Some(digits) = digits else { return Ok((log[0], log.get(1).copied())) };
-        let fits = |commit: &ObjectId| digits.len() >= DIGITS_MIN && commit.to_string().starts_with(digits);
+        let fits = |commit: &ObjectId| {
+            digits.len() >= DIGITS_MIN && commit.to_string().starts_with(digits)
+        };
         match log.iter().position(fits) {
             Some(at) if log.iter().all(|other| *other == log[at] || !fits(other)) => {
                 Ok((log[at], log.get(at + 1).copied()))
@@ -141,7 +169,10 @@ impl Browser<'_> {
 
     fn not_found(&self, what: &str, verb: &str) -> ApiError {
         let Self { tree, environment, .. } = self;
-        ApiError::new(ApiErrorCode::NotFound, format!("{tree}/{environment} has no {what}: see `saltern files {verb}`"))
+        ApiError::new(
+            ApiErrorCode::NotFound,
+            format!("{tree}/{environment} has no {what}: see `saltern files {verb}`"),
+        )
     }
 }
 
@@ -159,13 +190,21 @@ impl Described {
 
     /// The paths that sort behind `after`, in their order.
     fn paths_after(&self, after: &str) -> impl Iterator<Item = &str> {
-        self.checked.listing.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)).map(|(path, _)| path.as_str())
+        self.checked
+            .listing
+            .range::<str, _>((Bound::Excluded(after), Bound::Unbounded))
+            .map(|(path, _)| path.as_str())
     }
 
     fn view(&self, path: &str) -> Option<FileView> {
         let entry = self.checked.listing.get(path)?;
         let mode = format!("{:04o}", self.modes.of(path, entry.kind));
-        Some(FileView { path: path.into(), size: self.checked.sizes.get(&entry.id).copied(), mode, id: entry.id })
+        Some(FileView {
+            path: path.into(),
+            size: self.checked.sizes.get(&entry.id).copied(),
+            mode,
+            id: entry.id,
+        })
     }
 }
 
@@ -180,7 +219,10 @@ fn list_page(
 
     let mut page = Vec::new();
     let mut page_bytes = 0;
-    for path in all.paths_after(after).filter(|path| top.is_empty() || *path == top || path.starts_with(&below)) {
+    for path in all
+        .paths_after(after)
+        .filter(|path| top.is_empty() || *path == top || path.starts_with(&below))
+    {
         page.extend(all.view(path));
         page_bytes += path.len() + VIEW_BYTES;
         if page_bytes >= PAGE_BYTES_MAX {
@@ -198,7 +240,8 @@ fn changes(
 ) -> Result<Vec<FileChange>, RepositoryError> {
     let older = from.map(|from| Described::of(repository, from)).transpose()?;
     let newer = Described::of(repository, to)?;
-    let mut paths: Vec<&str> = older.iter().chain([&newer]).flat_map(|all| all.paths_after(after)).collect();
+    let mut paths: Vec<&str> =
+        older.iter().chain([&newer]).flat_map(|all| all.paths_after(after)).collect();
     paths.sort();
     paths.dedup();
 
@@ -206,16 +249,24 @@ fn changes(
     let mut page_bytes = 0;
     let mut diffs_bytes = 0;
     for path in paths {
-        let [old, new] = [older.as_ref(), Some(&newer)].map(|all| all?.view(path).filter(|file| file.size.is_some()));
+        let [old, new] = [older.as_ref(), Some(&newer)]
+            .map(|all| all?.view(path).filter(|file| file.size.is_some()));
         if old == new {
             continue;
         }
 
         let compares_lines = page.len() < DIFFS_MAX && diffs_bytes < DIFFS_BYTES_MAX;
-        let texts =
-            if compares_lines { text(repository, old.as_ref())?.zip(text(repository, new.as_ref())?) } else { None };
+        let texts = if compares_lines {
+            text(repository, old.as_ref())?.zip(text(repository, new.as_ref())?)
+        } else {
+            None
+        };
         let diff = texts.map(|(old, new)| {
-            similar::TextDiff::configure().timeout(DIFF_WITHIN).diff_lines(&old, &new).unified_diff().to_string()
+            similar::TextDiff::configure()
+                .timeout(DIFF_WITHIN)
+                .diff_lines(&old, &new)
+                .unified_diff()
+                .to_string()
         });
         diffs_bytes += diff.as_ref().map_or(0, String::len);
         page.push(FileChange { path: path.into(), old, new, diff });
@@ -230,10 +281,15 @@ fn changes(
 }
 
 /// The content of `file` if it is a small text. A file that is absent has no lines.
-fn text(repository: &Arc<dyn Repository>, file: Option<&FileView>) -> Result<Option<String>, RepositoryError> {
+fn text(
+    repository: &Arc<dyn Repository>,
+    file: Option<&FileView>,
+) -> Result<Option<String>, RepositoryError> {
     match file {
         None => Ok(Some(String::new())),
         Some(file) if file.size > Some(DIFF_FILE_BYTES_MAX) => Ok(None),
-        Some(file) => Ok(String::from_utf8(repository.read(file.id)?.content).ok().filter(|text| !text.contains('\0'))),
+        Some(file) => Ok(String::from_utf8(repository.read(file.id)?.content)
+            .ok()
+            .filter(|text| !text.contains('\0'))),
     }
 }

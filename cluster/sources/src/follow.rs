@@ -19,7 +19,8 @@ use tokio::sync::{Mutex, Notify};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How often a master that has remotes looks whether it leads; also the shortest pause between two rounds.
+/// How often a master that has remotes looks whether it leads; also the shortest pause between two
+/// rounds.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// How often a source that has lost its key is looked for again.
@@ -36,8 +37,8 @@ pub struct Followers {
 }
 
 impl Followers {
-    /// Starts a task for each watched environment, and one for all remotes. What is `private` is not published even if a
-    /// watched directory contains it.
+    /// Starts a task for each watched environment, and one for all remotes. What is `private` is
+    /// not published even if a watched directory contains it.
     pub fn start(
         sources: Arc<Sources>,
         credentials: &Arc<Credentials>,
@@ -46,7 +47,9 @@ impl Followers {
         stop: &CancellationToken,
     ) -> Arc<Self> {
         // A directory of keys or backups may be created after the master has started.
-        let resolve = |path: &PathBuf| path.canonicalize().ok().or_else(|| path.is_absolute().then(|| path.clone()));
+        let resolve = |path: &PathBuf| {
+            path.canonicalize().ok().or_else(|| path.is_absolute().then(|| path.clone()))
+        };
         let private: Vec<PathBuf> = private.iter().filter_map(resolve).collect();
         let config = &sources.config;
         let master = credentials.name.clone();
@@ -61,7 +64,12 @@ impl Followers {
         for tree in TreeKind::ALL {
             for (environment, paths) in config.roots(tree) {
                 let dirs = paths.iter().map(|path| dir(tree, path)).collect();
-                watched.push(Mutex::new(Watched::new(tree, environment.clone(), master.clone(), dirs)));
+                watched.push(Mutex::new(Watched::new(
+                    tree,
+                    environment.clone(),
+                    master.clone(),
+                    dirs,
+                )));
             }
             if !config.remotes(tree).is_empty() {
                 remotes.push(Mutex::new(Remotes::new(&sources, tree, credentials)));
@@ -91,7 +99,8 @@ impl Followers {
             failures.extend(self.update_dirs(&mut *watched.lock().await).await);
         }
 
-        let mut problems: Vec<String> = failures.into_iter().map(|failure| failure.message).collect();
+        let mut problems: Vec<String> =
+            failures.into_iter().map(|failure| failure.message).collect();
         for unwatched in self.unwatched_roots(&self.sources.consensus().reachable()) {
             problems.push(format!("{unwatched}; {}", unwatched.remedy()));
         }
@@ -115,20 +124,28 @@ impl Followers {
         }
     }
 
-    /// The leader asks by interval. So does another master while its last round failed, or that report would stay for ever.
+    /// The leader asks by interval. So does another master while its last round failed, or that
+    /// report would stay for ever.
     async fn poll(self: Arc<Self>) {
         let consensus = self.sources.consensus();
         let mut due = Duration::ZERO;
         loop {
             let is_asked = tokio::time::timeout(LOOK_EVERY, self.webhook.notified()).await.is_ok();
-            let is_its_duty = consensus.quorum().leader == Some(consensus.id()) || self.remotes_failed().await;
+            let is_its_duty =
+                consensus.quorum().leader == Some(consensus.id()) || self.remotes_failed().await;
             if is_asked || (is_its_duty && consensus.clock().monotonic() >= due) {
                 let failures = self.update_remotes().await;
                 let will_pass = |failure: &ApiError| {
-                    matches!(failure.code, ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Conflict)
+                    matches!(
+                        failure.code,
+                        ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Conflict
+                    )
                 };
-                let pause =
-                    if failures.iter().any(will_pass) { LOOK_EVERY } else { self.sources.config.update_interval };
+                let pause = if failures.iter().any(will_pass) {
+                    LOOK_EVERY
+                } else {
+                    self.sources.config.update_interval
+                };
                 due = consensus.clock().monotonic().saturating_add(pause);
                 tokio::time::sleep(LOOK_EVERY).await;
             }
@@ -159,7 +176,8 @@ impl Followers {
         all
     }
 
-    /// Reports sources that this master should follow and has no key for. It looks at its start and after each election.
+    /// Reports sources that this master should follow and has no key for. It looks at its start and
+    /// after each election.
     async fn report_orphans(self: Arc<Self>) {
         let report = |tree| self.report(tree, "configuration", self.orphans(tree)).len();
         let mut elections = self.sources.consensus().group().leader_changes();
@@ -175,10 +193,18 @@ impl Followers {
     fn orphans(&self, tree: TreeKind) -> Vec<ApiError> {
         let config = &self.sources.config;
         let mut orphans = Vec::new();
-        for record in self.sources.consensus().tables().environments().iter().filter(|record| record.tree == tree) {
+        for record in self
+            .sources
+            .consensus()
+            .tables()
+            .environments()
+            .iter()
+            .filter(|record| record.tree == tree)
+        {
             let has_no_key = |source: &&Source| match source.kind {
                 SourceKind::Roots => {
-                    source.master.as_ref() == Some(&self.master) && !config.roots(tree).contains_key(&record.name)
+                    source.master.as_ref() == Some(&self.master)
+                        && !config.roots(tree).contains_key(&record.name)
                 }
                 SourceKind::Remote => config.remotes(tree).is_empty(),
                 SourceKind::Push | SourceKind::Directory => false,
@@ -186,7 +212,8 @@ impl Followers {
             for Source { kind, name, .. } in record.current.sources.iter().filter(has_no_key) {
                 let removal = removal(tree, &record.name, *kind);
                 orphans.push(invalid(format!(
-                    "{name} is served, but this master does not follow it: add its key, or run `{removal}`"
+                    "{name} is served, but this master does not follow it: add its key, \
+                     or run `{removal}`"
                 )));
             }
         }
@@ -199,7 +226,11 @@ impl Followers {
         for failure in &mut failures {
             failure.message = format!("{key}: {:.1000}", failure.message.replace('\n', "; "));
         }
-        self.sources.files.set_problems(tree, key, failures.iter().map(|failure| failure.message.clone()).collect());
+        self.sources.files.set_problems(
+            tree,
+            key,
+            failures.iter().map(|failure| failure.message.clone()).collect(),
+        );
         failures
     }
 }

@@ -7,10 +7,12 @@
 //!   gitfs_remotes ──────── remote ─┘
 //! ```
 //!
-//! **Invariants.** A change replaces all sources of one kind in one environment at once, and only those that its maker had seen.
-//! What is refused, unreadable or away leaves the former revision in place. Without configured sources nothing runs.
+//! **Invariants.** A change replaces all sources of one kind in one environment at once, and only
+//! those that its maker had seen. What is refused, unreadable or away leaves the former revision in
+//! place. Without configured sources nothing runs.
 //!
-//! **It refuses** to keep branches on disk: they are read from the truth, so they move by apply alone.
+//! **It refuses** to keep branches on disk: they are read from the truth, so they move by apply
+//! alone.
 
 mod accounts;
 pub mod browse;

@@ -1,7 +1,9 @@
-//! `file_roots` and `pillar_roots`: the directories of one environment, watched by the one master that the truth names.
+//! `file_roots` and `pillar_roots`: the directories of one environment, watched by the one master
+//! that the truth names.
 //!
-//! They are polled, because inotify sees neither behind links nor on network file systems. A change is published once two scans in
-//! a row agree, so that a checkout that is under way is not taken for a tree.
+//! They are polled, because inotify sees neither behind links nor on network file systems. A change
+//! is published once two scans in a row agree, so that a checkout that is under way is not taken
+//! for a tree.
 
 use crate::publish::{Change, Sources, blocking, invalid};
 use crate::spool::Room;
@@ -48,7 +50,12 @@ struct Attempt {
 }
 
 impl Watched {
-    pub(crate) fn new(tree: TreeKind, environment: Environment, master: String, dirs: Vec<Directory>) -> Self {
+    pub(crate) fn new(
+        tree: TreeKind,
+        environment: Environment,
+        master: String,
+        dirs: Vec<Directory>,
+    ) -> Self {
         let hashed = vec![None; dirs.len()];
         Self { tree, environment, master, dirs, hashed, last: None, scan_took: Duration::ZERO }
     }
@@ -70,10 +77,15 @@ impl Watched {
         let now = sources.consensus().clock().monotonic();
         if let Some(last) = self.last.as_ref().filter(|last| last.scans == scans) {
             match &last.outcome {
-                Ok(published) if *published == seen && !sources.is_lost(self.tree, &self.environment).await => {
+                Ok(published)
+                    if *published == seen
+                        && !sources.is_lost(self.tree, &self.environment).await =>
+                {
                     return Ok(());
                 }
-                Err(failure) if failure.code == ApiErrorCode::Invalid && now < last.at + RETRY_AFTER => {
+                Err(failure)
+                    if failure.code == ApiErrorCode::Invalid && now < last.at + RETRY_AFTER =>
+                {
                     return Err(failure.clone());
                 }
                 Ok(_) | Err(_) => {}
@@ -86,13 +98,16 @@ impl Watched {
         outcome.map(drop)
     }
 
-    /// Fails if another master watches this environment. This master takes over from one that has left the cluster.
+    /// Fails if another master watches this environment. This master takes over from one that has
+    /// left the cluster.
     fn require_own(&self, sources: &Sources, seen: &[Source]) -> Result<(), ApiError> {
         let mut watchers = seen.iter().filter_map(|source| source.master.as_ref());
-        let other = watchers.find(|name| **name != self.master && member_id(sources.consensus(), name).is_some());
+        let other = watchers
+            .find(|name| **name != self.master && member_id(sources.consensus(), name).is_some());
         let Some(other) = other else { return Ok(()) };
         Err(invalid(format!(
-            "the master {other} watches this environment: remove the key here; or remove it there, and run `{}`",
+            "the master {other} watches this environment: remove the key here; \
+             or remove it there, and run `{}`",
             removal(self.tree, &self.environment, SourceKind::Roots)
         )))
     }
@@ -100,7 +115,9 @@ impl Watched {
     /// A volume that is not mounted must not take its files out of the environment.
     fn require_mounted(&self, scans: &[Scan], seen: &[Source]) -> Result<(), ApiError> {
         let nothing = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
-        let had_files = |name: &String| seen.iter().any(|source| source.name == *name && source.layer != nothing);
+        let had_files = |name: &String| {
+            seen.iter().any(|source| source.name == *name && source.layer != nothing)
+        };
         let empty = self.dirs.iter().zip(scans).filter(|(_, scan)| scan.is_empty());
         empty
             .map(|(dir, _)| dir.path.display().to_string())
@@ -114,11 +131,16 @@ impl Watched {
         let began = clock.monotonic();
         let scans = blocking(move || dirs.iter().map(Directory::scan).collect()).await;
         // One slow scan, as from a cold cache, does not lengthen the pause much.
-        self.scan_took = clock.monotonic().saturating_sub(began).min(self.pause() * 2 / PAUSE_PER_SCAN);
+        self.scan_took =
+            clock.monotonic().saturating_sub(began).min(self.pause() * 2 / PAUSE_PER_SCAN);
         scans
     }
 
-    async fn settle(&mut self, sources: &Sources, mut scans: Vec<Scan>) -> Result<Vec<Scan>, ApiError> {
+    async fn settle(
+        &mut self,
+        sources: &Sources,
+        mut scans: Vec<Scan>,
+    ) -> Result<Vec<Scan>, ApiError> {
         for _ in 0..RESTLESS_SCANS_MAX {
             tokio::time::sleep(QUIET).await;
             let next = self.scan(sources).await?;
@@ -130,7 +152,12 @@ impl Watched {
         Err(invalid("its files keep changing: name logs and the like in file_ignore_glob"))
     }
 
-    async fn publish(&mut self, sources: &Sources, scans: &[Scan], seen: Vec<Source>) -> Result<Vec<Source>, ApiError> {
+    async fn publish(
+        &mut self,
+        sources: &Sources,
+        scans: &[Scan],
+        seen: Vec<Source>,
+    ) -> Result<Vec<Source>, ApiError> {
         let tree = self.tree;
         let kind = SourceKind::Roots;
         self.require_mounted(scans, &seen)?;
@@ -159,15 +186,26 @@ impl Watched {
         Ok(layers)
     }
 
-    async fn store(&mut self, sources: &Sources, index: usize, scan: Scan) -> Result<Source, ApiError> {
+    async fn store(
+        &mut self,
+        sources: &Sources,
+        index: usize,
+        scan: Scan,
+    ) -> Result<Source, ApiError> {
         let tree = self.tree;
         let kind = SourceKind::Roots;
         let mut dir = self.dirs[index].clone();
         if tree == TreeKind::Files {
-            // Every minion reads this tree. Resolved each time, because a root may be a link that is switched.
-            dir
-                .private
-                .extend(sources.config.pillar_roots.values().flatten().filter_map(|path| path.canonicalize().ok()));
+            // Every minion reads this tree. Resolved each time, because a root may be a link that
+            // is switched.
+            dir.private.extend(
+                sources
+                    .config
+                    .pillar_roots
+                    .values()
+                    .flatten()
+                    .filter_map(|path| path.canonicalize().ok()),
+            );
         }
         let reader = dir.clone();
         let before = self.hashed[index].clone();
@@ -178,7 +216,9 @@ impl Watched {
         Room::of(sources, tree, None).await?.require(hashed.bytes_of(&missing))?;
         let name = dir.path.display().to_string();
         let rank = sources.config.rank(tree, kind, index);
-        let layer = sources.with(tree, move |repository| dir.store(&hashed, &missing, &**repository)).await?;
+        let layer = sources
+            .with(tree, move |repository| dir.store(&hashed, &missing, &**repository))
+            .await?;
         Ok(Source { kind, name, rank, layer, commit: None, master: Some(self.master.clone()) })
     }
 }

@@ -1,7 +1,9 @@
-//! Room for what is pushed. A body goes to a file first, so that a slow client holds up neither git nor a clean-up.
+//! Room for what is pushed. A body goes to a file first, so that a slow client holds up neither git
+//! nor a clean-up.
 //!
-//! A token may grow a repository only while it leaves at least as much free as it uses, and the last tenth is for admins. A token
-//! uses what only its own revisions reach, and what it has sent to this master since garbage was last collected (ADR 50).
+//! A token may grow a repository only while it leaves at least as much free as it uses, and the
+//! last tenth is for admins. A token uses what only its own revisions reach, and what it has sent
+//! to this master since garbage was last collected (ADR 50).
 
 use crate::publish::{Sources, failure, git, invalid};
 use saltern_wire::access::{Actor, Role};
@@ -27,7 +29,8 @@ const RESERVED_PART: u64 = 10;
 /// Small pushes may take a token beyond the largest share by one part in so many of the repository.
 const OVERDRAFT_PART: u64 = 100;
 
-/// While a repository fills less than one part in so many, a token is taken to use all of it, which spares a walk of git.
+/// While a repository fills less than one part in so many, a token is taken to use all of it, which
+/// spares a walk of git.
 const UNMEASURED_PART: u64 = 20;
 
 /// How much a repository may grow.
@@ -49,7 +52,11 @@ struct Share {
 
 impl<'a> Room<'a> {
     /// Measures the room of `actor`. `None` stands for the configured sources.
-    pub(crate) async fn of(sources: &'a Sources, tree: TreeKind, actor: Option<&Actor>) -> Result<Self, ApiError> {
+    pub(crate) async fn of(
+        sources: &'a Sources,
+        tree: TreeKind,
+        actor: Option<&Actor>,
+    ) -> Result<Self, ApiError> {
         let capacity = sources.config.repository_bytes_max;
         let collections = sources.files.collections(tree);
         let size = sources.with(tree, |repository| repository.size_bytes()).await?;
@@ -58,7 +65,11 @@ impl<'a> Room<'a> {
             return Ok(Self { sources, tree, left_bytes, share: None });
         };
 
-        let measured = if size < capacity / UNMEASURED_PART { size } else { measure(sources, tree, name).await? };
+        let measured = if size < capacity / UNMEASURED_PART {
+            size
+        } else {
+            measure(sources, tree, name).await?
+        };
         let used_bytes = sources.accounts.used_bytes(tree, name, collections);
         let used = used_bytes.fetch_max(measured, Ordering::Relaxed).max(measured);
 
@@ -67,7 +78,8 @@ impl<'a> Room<'a> {
         Ok(Self { sources, tree, left_bytes, share: Some(share) })
     }
 
-    /// Charges `bytes` that are about to be stored to the token, or refuses them if they exceed its share.
+    /// Charges `bytes` that are about to be stored to the token, or refuses them if they exceed its
+    /// share.
     pub(crate) fn reserve(&self, bytes: u64) -> Result<(), ApiError> {
         let Some(share) = &self.share else { return Ok(()) };
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= share.bytes_max);
@@ -82,14 +94,17 @@ impl<'a> Room<'a> {
         }
     }
 
-    /// Refuses `bytes` more if they exceed the room, or take the reserve of the disk, which the log needs.
+    /// Refuses `bytes` more if they exceed the room, or take the reserve of the disk, which the log
+    /// needs.
     pub(crate) fn require(&self, bytes: u64) -> Result<(), ApiError> {
         if bytes > self.left_bytes {
             return Err(self.refuse());
         }
         let disk = self.sources.consensus().space().room();
         if bytes > disk.free_bytes.saturating_sub(disk.reserve_bytes) {
-            let message = format!("this master has no room for {bytes} bytes of files: free space on its disk");
+            let message = format!(
+                "this master has no room for {bytes} bytes of files: free space on its disk"
+            );
             return Err(ApiError::new(ApiErrorCode::Busy, message));
         }
         Ok(())
@@ -97,7 +112,9 @@ impl<'a> Room<'a> {
 
     /// Copies `body` into a file without a name.
     pub(crate) async fn spool(&self, mut body: impl AsyncRead + Unpin) -> Result<File, ApiError> {
-        let mut file = tokio::fs::File::from_std(tempfile::tempfile_in(&self.sources.data_dir).map_err(failure)?);
+        let mut file = tokio::fs::File::from_std(
+            tempfile::tempfile_in(&self.sources.data_dir).map_err(failure)?,
+        );
         let mut size = 0;
         loop {
             let part = read_part(&mut body, PART_BYTES).await?;
@@ -117,7 +134,8 @@ impl<'a> Room<'a> {
         Ok(file.into_std().await)
     }
 
-    /// Reads the rest of a refused body, up to the size of a repository. A client that is cut off does not show the refusal.
+    /// Reads the rest of a refused body, up to the size of a repository. A client that is cut off
+    /// does not show the refusal.
     async fn discard(&self, body: impl AsyncRead + Unpin) {
         let mut body = body.take(self.sources.config.repository_bytes_max);
         while read_part(&mut body, PART_BYTES).await.is_ok_and(|part| !part.is_empty()) {}
@@ -128,11 +146,13 @@ impl<'a> Room<'a> {
         let Self { sources, tree, .. } = *self;
         sources.files.request_collection(tree);
 
-        let remedy = "take large files out of trees and their history, remove environments, or raise repository_mib";
+        let remedy = "take large files out of trees and their history, remove environments, \
+                      or raise repository_mib";
         match &self.share {
             Some(Share { name, used_bytes, bytes_max }) => invalid(format!(
-                "token {name:?} would exceed its share of {} MiB of the repository of {tree}, of which it uses {} MiB, with \
-                 refused and removed pushes until the next clean-up: {remedy}",
+                "token {name:?} would exceed its share of {} MiB of the repository of {tree}, \
+                 of which it uses {} MiB, with refused and removed pushes until the next clean-up: \
+                 {remedy}",
                 bytes_max >> 20,
                 used_bytes.load(Ordering::Relaxed) >> 20
             )),
@@ -160,7 +180,9 @@ async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, A
     let name = saltern_wire::audit::words(name);
     let mut own = Vec::new();
     let mut others = Vec::new();
-    for record in sources.consensus().tables().environments().iter().filter(|record| record.tree == tree) {
+    for record in
+        sources.consensus().tables().environments().iter().filter(|record| record.tree == tree)
+    {
         for revision in record.revisions() {
             let commits = if revision.by == name { &mut own } else { &mut others };
             commits.push(revision.commit);
@@ -170,7 +192,10 @@ async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, A
 }
 
 /// The next `bytes` of `body`; fewer at its end.
-pub(crate) async fn read_part(body: impl AsyncRead + Unpin, bytes: u64) -> Result<Vec<u8>, ApiError> {
+pub(crate) async fn read_part(
+    body: impl AsyncRead + Unpin,
+    bytes: u64,
+) -> Result<Vec<u8>, ApiError> {
     let mut part = Vec::new();
     match tokio::time::timeout(PART_WITHIN, body.take(bytes).read_to_end(&mut part)).await {
         Ok(Ok(_)) => Ok(part),

@@ -24,7 +24,12 @@ pub(crate) struct Turn {
 impl Turns {
     /// Makes `slots` slots, at least two. Each caller may have `waiting_max` requests waiting.
     pub(crate) fn new(slots: usize, waiting_max: usize) -> Self {
-        Self { all: FairSemaphore::new(slots, waiting_max), shares: Mutex::default(), share: slots / 2, waiting_max }
+        Self {
+            all: FairSemaphore::new(slots, waiting_max),
+            shares: Mutex::default(),
+            share: slots / 2,
+            waiting_max,
+        }
     }
 
     /// Waits for a slot. Returns `None` if too many requests of `caller` are waiting. Cancel safe.
@@ -56,7 +61,9 @@ mod tests {
     #[tokio::test]
     async fn one_caller_leaves_half_of_the_slots_to_the_others() {
         let turns = Turns::new(4, 8);
-        let enter_now = async |caller| tokio::time::timeout(Duration::ZERO, turns.enter(caller)).await.ok().flatten();
+        let enter_now = async |caller| {
+            tokio::time::timeout(Duration::ZERO, turns.enter(caller)).await.ok().flatten()
+        };
 
         let held = [enter_now("ada").await, enter_now("ada").await];
 

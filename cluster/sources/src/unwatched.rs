@@ -1,4 +1,5 @@
-//! Watched directories whose master is offline or has left the cluster. Edits in them are no longer published.
+//! Watched directories whose master is offline or has left the cluster. Edits in them are no longer
+//! published.
 
 use crate::roots::{configuration_key, member_id, removal};
 use saltern_consensus::handle::Consensus;
@@ -24,12 +25,18 @@ impl UnwatchedRoots {
     pub(crate) fn find(consensus: &Consensus, reachable: &BTreeSet<MasterId>) -> Vec<Self> {
         let mut found = Vec::new();
         for record in consensus.tables().environments() {
-            let roots = record.current.sources.iter().find(|source| source.kind == SourceKind::Roots);
+            let roots =
+                record.current.sources.iter().find(|source| source.kind == SourceKind::Roots);
             let Some(master) = roots.and_then(|source| source.master.clone()) else { continue };
 
             let id = member_id(consensus, &master);
             if !id.is_some_and(|id| reachable.contains(&id)) {
-                found.push(Self { master, is_member: id.is_some(), tree: record.tree, environment: record.name });
+                found.push(Self {
+                    master,
+                    is_member: id.is_some(),
+                    tree: record.tree,
+                    environment: record.name,
+                });
             }
         }
         found
@@ -41,11 +48,15 @@ impl UnwatchedRoots {
         let key = configuration_key(self.tree);
         if self.is_member {
             format!(
-                "start {master} again. If it is lost, run `saltern cluster remove {master}` and set `{key}` on another master"
+                "start {master} again. If it is lost, run `saltern cluster remove {master}` and \
+                 set `{key}` on another master"
             )
         } else {
             let removal = removal(self.tree, &self.environment, SourceKind::Roots);
-            format!("set `{key}` on another master and restart it, or stop serving these files with `{removal}`")
+            format!(
+                "set `{key}` on another master and restart it, \
+                 or stop serving these files with `{removal}`"
+            )
         }
     }
 }
@@ -55,6 +66,9 @@ impl fmt::Display for UnwatchedRoots {
         let Self { master, environment, .. } = self;
         let key = configuration_key(self.tree);
         let reason = if self.is_member { "does not answer" } else { "is no longer in the cluster" };
-        write!(f, "{key} of {environment}: edits are not published, because the master {master} {reason}")
+        write!(
+            f,
+            "{key} of {environment}: edits are not published, because the master {master} {reason}"
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! `saltern files push`: the client hashes its directory, asks what this master lacks, and sends that.
+//! `saltern files push`: the client hashes its directory, asks what this master lacks, and sends
+//! that.
 
 use crate::publish::{Change, Pusher, Sources, failure, git, invalid};
 use crate::spool::Room;
@@ -31,12 +32,21 @@ pub struct Upload {
 }
 
 /// Says which objects a push has to bring.
-pub async fn needs(sources: &Sources, pusher: &Pusher, offer: PushOffer) -> Result<PushNeeds, ApiError> {
+pub async fn needs(
+    sources: &Sources,
+    pusher: &Pusher,
+    offer: PushOffer,
+) -> Result<PushNeeds, ApiError> {
     let PushOffer { tree, environment, ids } = offer;
     permit(sources, pusher, tree, &environment).await?;
-    let replaces = sources.of_kind(tree, &environment, SourceKind::Directory).first().map(|source| source.layer);
+    let replaces = sources
+        .of_kind(tree, &environment, SourceKind::Directory)
+        .first()
+        .map(|source| source.layer);
     let turn = sources.turn_to_push(pusher).await?;
-    let missing = sources.with(tree, move |repository| repository.missing(&ids).inspect(|_| drop(turn))).await?;
+    let missing = sources
+        .with(tree, move |repository| repository.missing(&ids).inspect(|_| drop(turn)))
+        .await?;
     Ok(PushNeeds { missing, replaces })
 }
 
@@ -50,7 +60,9 @@ pub async fn receive(
     let Upload { tree, environment, root, count, replaces, subject } = upload;
     let forced = permit(sources, pusher, tree, &environment).await?;
     if count as usize > OBJECTS_MAX {
-        return Err(invalid(format!("{count} objects are too many: a tree has at most {TREE_FILES_MAX} files")));
+        return Err(invalid(format!(
+            "{count} objects are too many: a tree has at most {TREE_FILES_MAX} files"
+        )));
     }
     let _turn = sources.turn_to_push(pusher).await?;
     let actor = Some(&pusher.actor);
@@ -58,17 +70,31 @@ pub async fn receive(
     let _writing = sources.files.writing(tree).await;
     // The client may have taken long, so the room is measured again.
     Room::of(sources, tree, actor).await?.reserve(objects.metadata().map_err(failure)?.len())?;
-    sources.with(tree, move |repository| git(repository)?.receive_objects(count, &mut objects)).await?;
+    sources
+        .with(tree, move |repository| git(repository)?.receive_objects(count, &mut objects))
+        .await?;
     let stored = sources.walk(tree, actor, move |repository| {
-        match repository.missing(&Vec::from_iter(root.modes.into_iter().chain([root.files])))?.first() {
-            Some(id) => Err(RepositoryError::Refused(format!("the push lacks the object {id}: push again"))),
+        match repository
+            .missing(&Vec::from_iter(root.modes.into_iter().chain([root.files])))?
+            .first()
+        {
+            Some(id) => {
+                Err(RepositoryError::Refused(format!("the push lacks the object {id}: push again")))
+            }
             None => layer::from_root(&**repository, root),
         }
     });
     let layer = stored.await?;
     let kind = SourceKind::Directory;
     let rank = sources.config.rank(tree, kind, 0);
-    let source = |layer| Source { kind, name: "saltern files push".into(), rank, layer, commit: None, master: None };
+    let source = |layer| Source {
+        kind,
+        name: "saltern files push".into(),
+        rank,
+        layer,
+        commit: None,
+        master: None,
+    };
     let change = Change {
         tree,
         environment,
@@ -83,7 +109,8 @@ pub async fn receive(
     sources.publish(change).await
 }
 
-/// Checks the right, and says whether the push counts as forced: the first directory above other sources hides what they bring.
+/// Checks the right, and says whether the push counts as forced: the first directory above other
+/// sources hides what they bring.
 async fn permit(
     sources: &Sources,
     pusher: &Pusher,
@@ -93,7 +120,9 @@ async fn permit(
     sources.permit(pusher, tree, environment, false).await?;
     sources.confirm().await?;
     let current = sources.current(tree, environment);
-    let forced = current.is_some_and(|current| current.sources.iter().all(|source| source.kind != SourceKind::Directory));
+    let forced = current.is_some_and(|current| {
+        current.sources.iter().all(|source| source.kind != SourceKind::Directory)
+    });
     sources.permit(pusher, tree, environment, forced).await?;
     Ok(forced)
 }

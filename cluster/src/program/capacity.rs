@@ -1,12 +1,14 @@
 //! Whether this master has room for its part of the fleet that the truth has accepted.
 //!
-//! `minions_max` is what an operator promises, and is checked before anything is opened ([`saltern_pubsub::zmq::Needs`]): no minion
-//! depends on a master that never ran. How many minions there are is known only from the open state, and fleets grow.
+//! `minions_max` is what an operator promises, and is checked before anything is opened
+//! ([`saltern_pubsub::zmq::Needs`]): no minion depends on a master that never ran. How many minions
+//! there are is known only from the open state, and fleets grow.
 //!
-//! **It never refuses** to start. A master with too little room serves as many minions as fit, has a vote and holds the truth;
-//! one that ended for it would take all of that away, at a restart that had nothing to do with it, and after an upgrade perhaps
-//! all masters at once. So it says what to change, at the start and when the fleet outgrows it, as an error: the shortage
-//! only shows when another master dies.
+//! **It never refuses** to start. A master with too little room serves as many minions as fit, has
+//! a vote and holds the truth; one that ended for it would take all of that away, at a restart that
+//! had nothing to do with it, and after an upgrade perhaps all masters at once. So it says what to
+//! change, at the start and when the fleet outgrows it, as an error: the shortage only shows when
+//! another master dies.
 
 use saltern_consensus::handle::Consensus;
 use saltern_pubsub::zmq::{Needs, Room};
@@ -18,7 +20,8 @@ use std::time::Duration;
 /// How often it is looked whether the fleet has outgrown this master. Keys are accepted by people.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// Says what to change whenever there has come to be too little room, for as long as this master runs.
+/// Says what to change whenever there has come to be too little room, for as long as this master
+/// runs.
 pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> Infallible {
     let mut said = false;
     loop {
@@ -32,8 +35,8 @@ pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> I
         if !remedies.is_empty() && !said {
             tracing::error!(
                 accepted,
-                "too little room here for the {part} minions that are this master's part when another one is lost; set {}, and \
-                 start it again",
+                "too little room here for the {part} minions that are this master's part when \
+                 another one is lost; set {}, and start it again",
                 remedies.join(", ")
             );
         }
@@ -55,7 +58,10 @@ fn remedies(minions: u64, minions_max: Option<u64>, room: &Room) -> Vec<String> 
         remedies.push(format!("minions_max to {minions} in the configuration"));
     }
     if needs.descriptors > room.descriptors {
-        remedies.push(format!("LimitNOFILE={} in the unit (it is {})", needs.descriptors, room.descriptors));
+        remedies.push(format!(
+            "LimitNOFILE={} in the unit (it is {})",
+            needs.descriptors, room.descriptors
+        ));
     }
     if needs.backlog > room.backlog {
         remedies.push(format!("net.core.somaxconn={} (it is {})", needs.backlog, room.backlog));
@@ -63,7 +69,9 @@ fn remedies(minions: u64, minions_max: Option<u64>, room: &Room) -> Vec<String> 
     if needs.socket_bytes > room.socket_bytes {
         let needed = needs.socket_bytes;
         let given = room.socket_bytes;
-        remedies.push(format!("the third number of net.ipv4.tcp_mem to {needed} bytes in pages (it is {given} bytes)"));
+        remedies.push(format!(
+            "the third number of net.ipv4.tcp_mem to {needed} bytes in pages (it is {given} bytes)"
+        ));
     }
     remedies
 }
@@ -76,7 +84,9 @@ mod tests {
 
     #[test]
     fn a_master_has_to_have_room_for_what_the_loss_of_another_one_brings() {
-        for (masters, expect) in [(0, 6_000), (1, 6_000), (2, 6_000), (3, 3_000), (5, 1_500), (8, 858)] {
+        for (masters, expect) in
+            [(0, 6_000), (1, 6_000), (2, 6_000), (3, 3_000), (5, 1_500), (8, 858)]
+        {
             assert_eq!(part(6_000, masters), expect, "{masters} masters");
         }
     }
@@ -88,10 +98,15 @@ mod tests {
         // minions_max is not set: the limit of open files counts all the same.
         let narrow = Room { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
         let named = remedies(10_000, None, &narrow).join(", ");
-        for words in ["LimitNOFILE=24048 in the unit (it is 20000)", "net.core.somaxconn=4096", "tcp_mem"] {
+        for words in
+            ["LimitNOFILE=24048 in the unit (it is 20000)", "net.core.somaxconn=4096", "tcp_mem"]
+        {
             assert!(named.contains(words), "{words}: {named}");
         }
         assert!(!named.contains("minions_max"), "{named}");
-        assert_eq!(remedies(3_000, Some(2_000), &PLENTY), ["minions_max to 3000 in the configuration"]);
+        assert_eq!(
+            remedies(3_000, Some(2_000), &PLENTY),
+            ["minions_max to 3000 in the configuration"]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! One command at a time on a data directory: a lock of the kernel on the directory itself, which ends with the process.
+//! One command at a time on a data directory: a lock of the kernel on the directory itself, which
+//! ends with the process.
 
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
@@ -7,13 +8,18 @@ use std::path::{Path, PathBuf};
 
 /// Held while a command works on a data directory.
 #[derive(Debug)]
-pub struct Claim(#[expect(dead_code, reason = "the lock lives as long as the descriptor")] Option<File>);
+pub struct Claim(
+    #[expect(dead_code, reason = "the lock lives as long as the descriptor")] Option<File>,
+);
 
 /// Why a command may not work on a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {
     /// Another process does.
-    #[error("{dir} is in use by a running master or another command of saltern-master: stop that one first")]
+    #[error(
+        "{dir} is in use by a running master or another command of saltern-master: \
+         stop that one first"
+    )]
     Taken {
         /// The data directory.
         dir: PathBuf,

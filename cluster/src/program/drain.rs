@@ -1,4 +1,5 @@
-//! `saltern-master drain` and `undrain`: ask the master that runs on this machine, through its socket.
+//! `saltern-master drain` and `undrain`: ask the master that runs on this machine, through its
+//! socket.
 
 use super::MasterCliError;
 use saltern_config::Config;
@@ -24,7 +25,10 @@ const END_WITHIN: Duration = Duration::from_secs(15);
 #[derive(Debug, thiserror::Error)]
 pub enum DrainError {
     /// No master answers on the socket.
-    #[error("no master answers on {socket}: {cause}; is saltern-master running, with this configuration?")]
+    #[error(
+        "no master answers on {socket}: {cause}; \
+         is saltern-master running, with this configuration?"
+    )]
     Unreached {
         /// Which socket.
         socket: PathBuf,
@@ -35,7 +39,10 @@ pub enum DrainError {
     #[error("{0}")]
     Refused(ApiError),
     /// It takes longer than was allowed.
-    #[error("after {seconds} s it is not done: {waits_for}. It goes on; ask again, or see `saltern cluster status`")]
+    #[error(
+        "after {seconds} s it is not done: {waits_for}. It goes on; \
+         ask again, or see `saltern cluster status`"
+    )]
     Late {
         /// How long was waited.
         seconds: u64,
@@ -55,7 +62,8 @@ impl DrainError {
     }
 }
 
-/// Moves the minions and the leadership of this machine's master away, at most `within`, and ends it unless it is to `stay`.
+/// Moves the minions and the leadership of this machine's master away, at most `within`, and ends
+/// it unless it is to `stay`.
 pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), MasterCliError> {
     let api = LocalApi { socket: &config.socket };
     let mut answer = api.change(config, MemberChange::Drain, false).await?;
@@ -82,7 +90,10 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
         }
     }
     if stay {
-        println!("{} is drained and goes on as a member; take it back with: saltern-master undrain", config.id);
+        println!(
+            "{} is drained and goes on as a member; take it back with: saltern-master undrain",
+            config.id
+        );
         return Ok(());
     }
     api.ask::<_, ()>("/v1/master/stop", &()).await?;
@@ -91,15 +102,23 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
             tokio::time::sleep(LOOK_EVERY / 5).await;
         }
     };
-    let late = |_| DrainError::Late { seconds: END_WITHIN.as_secs(), waits_for: "it has not ended yet".into() };
+    let late = |_| DrainError::Late {
+        seconds: END_WITHIN.as_secs(),
+        waits_for: "it has not ended yet".into(),
+    };
     tokio::time::timeout(END_WITHIN, ended).await.map_err(late)?;
-    println!("{} is drained and has ended; after its next start take it back with: saltern-master undrain", config.id);
+    println!(
+        "{} is drained and has ended; after its next start take it back with: \
+         saltern-master undrain",
+        config.id
+    );
     Ok(())
 }
 
 /// Lets this machine's master take minions again.
 pub async fn undrain(config: &Config) -> Result<(), MasterCliError> {
-    let answer = LocalApi { socket: &config.socket }.change(config, MemberChange::Undrain, false).await?;
+    let answer =
+        LocalApi { socket: &config.socket }.change(config, MemberChange::Undrain, false).await?;
     match answer.plan.steps.first() {
         Some(step) => println!("{step}"),
         None => println!("{} is not draining: nothing to do", config.id),
@@ -113,12 +132,22 @@ struct LocalApi<'a> {
 }
 
 impl LocalApi<'_> {
-    async fn change(&self, config: &Config, change: MemberChange, dry_run: bool) -> Result<MemberAnswer, DrainError> {
-        let request = MemberRequest { change, master: config.id.clone(), master_list: None, dry_run };
+    async fn change(
+        &self,
+        config: &Config,
+        change: MemberChange,
+        dry_run: bool,
+    ) -> Result<MemberAnswer, DrainError> {
+        let request =
+            MemberRequest { change, master: config.id.clone(), master_list: None, dry_run };
         self.ask("/v1/cluster/members", &request).await
     }
 
-    async fn ask<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, DrainError> {
+    async fn ask<B: Serialize, T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &B,
+    ) -> Result<T, DrainError> {
         let unreached = |cause: String| DrainError::Unreached { socket: self.socket.into(), cause };
         let exchange = async {
             let stream = UnixStream::connect(self.socket).await?;
@@ -134,9 +163,9 @@ impl LocalApi<'_> {
         }
         match serde_json::from_slice::<ApiErrorBody>(&bytes) {
             Ok(ApiErrorBody { error }) => Err(DrainError::Refused(error)),
-            Err(error) => {
-                Err(unreached(format!("it answers with something else ({error}); is it of the same version?")))
-            }
+            Err(error) => Err(unreached(format!(
+                "it answers with something else ({error}); is it of the same version?"
+            ))),
         }
     }
 }

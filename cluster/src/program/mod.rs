@@ -1,9 +1,9 @@
-//! The commands of `saltern-master`: `init`, `join`, `run`, `drain`, `undrain`, `rejoin`, `restore`, `recover`, `root-key`,
-//! `check`, and their exit codes.
+//! The commands of `saltern-master`: `init`, `join`, `run`, `drain`, `undrain`, `rejoin`,
+//! `restore`, `recover`, `root-key`, `check`, and their exit codes.
 //!
-//! A command that fails says so in one line on stderr. Exit codes are those of sysexits.h: 64 usage, 65 data that cannot be
-//! trusted, 66 an input that cannot be read, 69 no master reachable, 70 a fault of the master, 71 the system, 74 the disk, 75 try
-//! again, 77 denied, 78 configuration.
+//! A command that fails says so in one line on stderr. Exit codes are those of sysexits.h: 64
+//! usage, 65 data that cannot be trusted, 66 an input that cannot be read, 69 no master reachable,
+//! 70 a fault of the master, 71 the system, 74 the disk, 75 try again, 77 denied, 78 configuration.
 
 mod capacity;
 mod check;
@@ -58,11 +58,13 @@ enum MasterCommand {
     /// Make a new cluster, of which this is the first master, and its root key for the safe
     #[command(after_help = "Example:\n  saltern-master init --root-key /media/safe/saltern.root")]
     Init(root_key::NewRootKey),
-    /// Become a master of an existing cluster, with the token that `saltern cluster join-token` prints on one of its masters
-    #[command(
-        after_help = "The token is read from standard input, or asked for: what stands on a command line is seen by every user of the\n\
-        machine.\n\nExample:\n  ssh m1 saltern cluster join-token --ttl 10m | saltern-master join"
-    )]
+    /// Become a master of an existing cluster, with the token that `saltern cluster join-token`
+    /// prints on one of its masters
+    #[command(after_help = "The token is read from standard input, or asked for: \
+                            what stands on a command line is seen by every user of the\n\
+                            machine.\n\n\
+                            Example:\n  ssh m1 saltern cluster join-token --ttl 10m | \
+                            saltern-master join")]
     Join {
         #[arg(hide = true)]
         token: Option<String>,
@@ -70,33 +72,36 @@ enum MasterCommand {
     /// Run this master until SIGTERM
     Run,
     /// Come back under a fresh id after this master's data was found corrupt; needs no token
-    #[command(
-        after_help = "The other masters give this one a fresh id, on proof of its old certificate. All of the suspect\n\
-        data is moved into DATA_DIR/quarantined-TIME. Running it again after any failure is harmless."
-    )]
+    #[command(after_help = "The other masters give this one a fresh id, \
+                            on proof of its old certificate. All of the suspect\n\
+                            data is moved into DATA_DIR/quarantined-TIME. \
+                            Running it again after any failure is harmless.")]
     Rejoin {
         /// Although nothing was found wrong with the data
         #[arg(long)]
         force: bool,
     },
     /// Make a new cluster out of an archive and the root key, with this machine as its first master
-    #[command(
-        after_help = "The archive comes from `saltern snapshot save`, the root key from `saltern-master init`. Nothing is\n\
-        written before every byte of both was checked. Minions follow the new cluster without enrolling again; jobs that\n\
-        were open are cancelled. Run it on one machine only: the others join it."
-    )]
+    #[command(after_help = "The archive comes from `saltern snapshot save`, \
+                            the root key from `saltern-master init`. Nothing is\n\
+                            written before every byte of both was checked. \
+                            Minions follow the new cluster without enrolling again; jobs that\n\
+                            were open are cancelled. Run it on one machine only: \
+                            the others join it.")]
     Restore(restore::RestoreArguments),
-    /// After a majority of the masters was lost for good: show what this one holds, or let it carry on alone
+    /// After a majority of the masters was lost for good: show what this one holds, or let it carry
+    /// on alone
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
     /// Write the root key anew after it was lost, with the help of a majority of the masters
     #[command(subcommand)]
     RootKey(root_key::RootKeyCommand),
-    /// Move this machine's minions and leadership to other masters, then end the running master with exit code 0
-    #[command(
-        after_help = "Minions are asked to move one after the other, over the setting drain_spread_ms. A job that runs on them goes\n\
-        on, and reports through another master. Once started again, the master takes no minions until `undrain`."
-    )]
+    /// Move this machine's minions and leadership to other masters, then end the running master
+    /// with exit code 0
+    #[command(after_help = "Minions are asked to move one after the other, \
+                            over the setting drain_spread_ms. A job that runs on them goes\n\
+                            on, and reports through another master. \
+                            Once started again, the master takes no minions until `undrain`.")]
     Drain {
         /// Leave it running, as a member without minions
         #[arg(long)]
@@ -115,7 +120,8 @@ enum MasterCommand {
         /// When, in milliseconds
         after_ms: u64,
     },
-    /// Verify the data directory of a master that is not running; changes nothing. Exit 0: sound, 65: not, 75: in use
+    /// Verify the data directory of a master that is not running; changes nothing. Exit 0: sound,
+    /// 65: not, 75: in use
     Check {
         /// How the report is written
         #[arg(long, short = 'o', value_enum, default_value = "table")]
@@ -171,15 +177,19 @@ enum MasterCliError {
     Unchecked(StoreError),
     #[error(transparent)]
     Disk(#[from] DiskFault),
-    #[error("this master stopped because a write to {dir} failed: {cause}. Nothing that it acknowledged is lost")]
+    #[error(
+        "this master stopped because a write to {dir} failed: {cause}. \
+         Nothing that it acknowledged is lost"
+    )]
     Write { dir: String, cause: String },
     #[error(transparent)]
     Needs(#[from] saltern_pubsub::zmq::Shortage),
     #[error("{path}: {source}")]
     File { path: String, source: std::io::Error },
     #[error(
-        "this master is quarantined: {cause}. It does not vote, serve or replicate; what it holds stays as it is. Bring it \
-         back from the other masters, under a fresh id, with: {remedy}"
+        "this master is quarantined: {cause}. It does not vote, serve or replicate; \
+         what it holds stays as it is. Bring it back from the other masters, under a fresh id, \
+         with: {remedy}"
     )]
     Quarantined { cause: String, remedy: String },
     #[error("this master stopped: {0}")]
@@ -207,12 +217,17 @@ impl MasterCliError {
             Self::RootKey(_) => 77,
             Self::JoinToken(_) | Self::NoInput(_) => 64,
             Self::Owner { .. } | Self::Signals(_) => 71,
-            // The configuration is right, and systemd does not start a master again that ends with 78.
+            // The configuration is right, and systemd does not start a master again that ends with
+            // 78.
             Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
             Self::Start(error) if error.is_disk_full() => EXIT_DISK,
             Self::Bootstrap(error) if error.is_disk_full() => EXIT_DISK,
             Self::File { source, .. } if StoreError::is_full_io(source) => EXIT_DISK,
-            Self::Bootstrap(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
+            Self::Bootstrap(_)
+            | Self::Credentials(_)
+            | Self::Start(_)
+            | Self::Listen(_)
+            | Self::File { .. } => 78,
             Self::Mismatch(_) | Self::Newer(_) | Self::Needs(_) => 78,
             Self::Quarantined { .. } => EXIT_CORRUPT,
             Self::Disk(_) | Self::Write { .. } => EXIT_DISK,
@@ -230,8 +245,8 @@ pub async fn main_of(arguments: Arguments) -> u8 {
     main_beside(arguments, |_| ()).await
 }
 
-/// The same, with something that begins beside a master that `run` has started: the load of a benchmark, which would measure
-/// its own way to the master if it came from outside.
+/// The same, with something that begins beside a master that `run` has started: the load of a
+/// benchmark, which would measure its own way to the master if it came from outside.
 pub async fn main_beside(arguments: Arguments, beside: impl FnOnce(&Node)) -> u8 {
     match carry_out(arguments, beside).await {
         Ok(code) => code,
@@ -244,12 +259,18 @@ pub async fn main_beside(arguments: Arguments, beside: impl FnOnce(&Node)) -> u8
 
 async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u8, MasterCliError> {
     if let MasterCommand::Thaw { parent, after_ms } = arguments.command {
-        let thawed = saltern_members::drill::down::thaw(parent, std::time::Duration::from_millis(after_ms)).await;
-        return thawed.map(|()| 0).map_err(|error| MasterCliError::Core(format!("process {parent} cannot be thawed: {error}")));
+        let thawed =
+            saltern_members::drill::down::thaw(parent, std::time::Duration::from_millis(after_ms))
+                .await;
+        return thawed.map(|()| 0).map_err(|error| {
+            MasterCliError::Core(format!("process {parent} cannot be thawed: {error}"))
+        });
     }
     let uname = rustix::system::uname();
-    let config = Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
-    let not_run = |source| MasterCliError::Owner { dir: config.data_dir.display().to_string(), source };
+    let config =
+        Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
+    let not_run =
+        |source| MasterCliError::Owner { dir: config.data_dir.display().to_string(), source };
     if arguments.inputs_on_stdin {
         let inputs = Inputs::receive(std::io::stdin()).map_err(not_run)?;
         return work(arguments, config, inputs, beside).await;
@@ -265,9 +286,12 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
     };
     // This process stays, to take the root key out of the safe again if no cluster comes to be.
     let new = new.clone();
-    let exit_code = |status: ExitStatus| status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(70);
+    let exit_code =
+        |status: ExitStatus| status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(70);
     let done = match as_owner {
-        Some(command) => command.and_then(|mut command| command.status()).map(exit_code).map_err(not_run),
+        Some(command) => {
+            command.and_then(|mut command| command.status()).map(exit_code).map_err(not_run)
+        }
         None => work(arguments, config.clone(), inputs, beside).await,
     };
     new.discard_unless_bootstrapped(&config);
@@ -279,7 +303,9 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Maste
     let root_key = match command {
         MasterCommand::Restore(arguments) => return arguments.open(),
         MasterCommand::Init(new) => Some(new.create(config)?),
-        MasterCommand::Recover(recover::RecoverCommand::Apply { root_key, .. }) => Some(root_key.open()?),
+        MasterCommand::Recover(recover::RecoverCommand::Apply { root_key, .. }) => {
+            Some(root_key.open()?)
+        }
         MasterCommand::Recover(recover::RecoverCommand::Plan { .. })
         | MasterCommand::Join { .. }
         | MasterCommand::Run
@@ -293,11 +319,13 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Maste
     Ok(Inputs { root_key, archive: None })
 }
 
-/// The join token, from standard input if that is no terminal; one that was `shown` on the command line is refused.
+/// The join token, from standard input if that is no terminal; one that was `shown` on the command
+/// line is refused.
 fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, MasterCliError> {
     if shown.is_some() {
-        let cause = "every user of this machine sees a token on the command line: make another one, and pipe it in \
-                     (saltern cluster join-token | saltern-master join)";
+        let cause = "every user of this machine sees a token on the command line: \
+                     make another one, and pipe it in (saltern cluster join-token | \
+                     saltern-master join)";
         return Err(MasterCliError::JoinToken(cause.into()));
     }
     let unread = |error: std::io::Error| MasterCliError::JoinToken(format!("no token: {error}"));
@@ -309,11 +337,22 @@ fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, MasterCliError
     Ok(Zeroizing::new(line.trim().to_owned()))
 }
 
-async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl FnOnce(&Node)) -> Result<u8, MasterCliError> {
+async fn work(
+    arguments: Arguments,
+    config: Config,
+    inputs: Inputs,
+    beside: impl FnOnce(&Node),
+) -> Result<u8, MasterCliError> {
     match arguments.command {
         MasterCommand::Init(arguments) => {
             let root_key = inputs.root_key.ok_or(MasterCliError::NoInput("root key"))?;
-            let bootstrapped = bootstrap::init(&config, root_key, &SystemDisk, &SystemEntropy, &SystemClock::new())?;
+            let bootstrapped = bootstrap::init(
+                &config,
+                root_key,
+                &SystemDisk,
+                &SystemEntropy,
+                &SystemClock::new(),
+            )?;
             println!("{bootstrapped}\n\n{}", arguments.advice());
             Ok(0)
         }
@@ -360,9 +399,18 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
             let _claim = Claim::take(&config.data_dir)?;
             let dir = config.data_dir.clone();
             let looked = tokio::task::spawn_blocking(move || check::look(&dir)).await;
-            let report = looked.map_err(|error| MasterCliError::Core(format!("the check ended early: {error}")))?;
+            let report = looked
+                .map_err(|error| MasterCliError::Core(format!("the check ended early: {error}")))?;
             let report = report.map_err(MasterCliError::Unchecked)?;
-            print!("{}", check::render(&report, &config.data_dir, output, &arguments.flags.with_command("rejoin")));
+            print!(
+                "{}",
+                check::render(
+                    &report,
+                    &config.data_dir,
+                    output,
+                    &arguments.flags.with_command("rejoin")
+                )
+            );
             Ok(check::exit_code(&report))
         }
     }
@@ -380,6 +428,9 @@ mod tests {
         let replaying = GroupError::Stopped(opening.to_string());
         assert_eq!(MasterCliError::Start(opening.into()).exit_code(), EXIT_DISK);
         assert_eq!(MasterCliError::Start(replaying.into()).exit_code(), EXIT_DISK);
-        assert_eq!(MasterCliError::Start(StoreError::Locked { path: "/d".into() }.into()).exit_code(), 78);
+        assert_eq!(
+            MasterCliError::Start(StoreError::Locked { path: "/d".into() }.into()).exit_code(),
+            78
+        );
     }
 }

@@ -1,17 +1,19 @@
 //! Root does not work in a data directory of another user: the command is run anew as that user.
 //!
-//! Packages give the directory to the user that masters run as, while people found, join, restore and mend masters as root. That user
-//! can put a link anywhere in the directory, and the storage engine follows links.
+//! Packages give the directory to the user that masters run as, while people found, join, restore
+//! and mend masters as root. That user can put a link anywhere in the directory, and the storage
+//! engine follows links.
 //!
 //! ```text
 //!   root: opens the root key and the archive ─▶ a socket, as standard input ─▶ the same command line, as the directory's owner
 //! ```
 //!
-//! **It refuses** to pass on the passphrase, root's groups, or variables that a master does not read.
+//! **It refuses** to pass on the passphrase, root's groups, or variables that a master does not
+//! read.
 
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_wire::ClusterId;
@@ -28,8 +30,16 @@ use std::process::Command;
 use zeroize::Zeroizing;
 
 /// Beginnings of the variables that are passed on: the master's own, the loader's and systemd's.
-const VARIABLES: [&str; 8] =
-    ["SALTERN_MASTER_", "SALTERN_LOG", "RUST_", "LD_LIBRARY_PATH", "TZ", "NO_COLOR", "NOTIFY_SOCKET", "WATCHDOG_"];
+const VARIABLES: [&str; 8] = [
+    "SALTERN_MASTER_",
+    "SALTERN_LOG",
+    "RUST_",
+    "LD_LIBRARY_PATH",
+    "TZ",
+    "NO_COLOR",
+    "NOTIFY_SOCKET",
+    "WATCHDOG_",
+];
 
 /// The user, other than root, that decides what is in a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,8 +58,8 @@ pub struct Inputs {
 }
 
 impl Owner {
-    /// Whom this process has to become to work in `dir`, if it is root: the owner of a link on the way there, or else of the
-    /// directory, or else of the one in which it will be made.
+    /// Whom this process has to become to work in `dir`, if it is root: the owner of a link on the
+    /// way there, or else of the directory, or else of the one in which it will be made.
     pub fn of(dir: &Path) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             return None;
@@ -65,7 +75,8 @@ impl Owner {
     /// This process's command line, to be run as the owner.
     pub fn command(self, inputs: &Inputs) -> io::Result<Command> {
         let mut command = Command::new("/proc/self/exe");
-        let passed = std::env::vars().filter(|(name, _)| VARIABLES.iter().any(|start| name.starts_with(start)));
+        let passed = std::env::vars()
+            .filter(|(name, _)| VARIABLES.iter().any(|start| name.starts_with(start)));
         command.arg0("saltern-master").uid(self.user).gid(self.group).env_clear().envs(passed);
         if inputs.root_key.is_some() || inputs.archive.is_some() {
             command.arg("--inputs-on-stdin").stdin(inputs.send()?);
@@ -95,10 +106,13 @@ impl Inputs {
         Ok(inputs)
     }
 
-    /// A socket in which one datagram waits: cluster and key, or no bytes; beside them the archive's descriptor.
+    /// A socket in which one datagram waits: cluster and key, or no bytes; beside them the
+    /// archive's descriptor.
     fn send(&self) -> io::Result<OwnedFd> {
         let (sender, receiver) = UnixDatagram::pair()?;
-        let bytes = |root: &RootKey| [&root.cluster.as_bytes()[..], root.key.to_bytes().as_slice()].concat();
+        let bytes = |root: &RootKey| {
+            [&root.cluster.as_bytes()[..], root.key.to_bytes().as_slice()].concat()
+        };
         let bytes = Zeroizing::new(self.root_key.as_ref().map(bytes).unwrap_or_default());
         let archive = self.archive.as_ref().map(File::as_fd);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

@@ -17,23 +17,27 @@ use std::sync::Arc;
 /// The two steps.
 #[derive(Debug, clap::Subcommand)]
 pub enum RecoverCommand {
-    /// Show what this master holds, which survivor to choose and what would be lost; decides nothing
-    #[command(
-        after_help = "Run it on every survivor, with its master stopped, and carry the lines that begin with `report` to one of\n\
-        them: it compares them.\n\nExample:\n  saltern-master recover plan --report '{\"cluster\":…}'"
-    )]
+    /// Show what this master holds, which survivor to choose and what would be lost; decides
+    /// nothing
+    #[command(after_help = "Run it on every survivor, with its master stopped, \
+                            and carry the lines that begin with `report` to one of\n\
+                            them: it compares them.\n\n\
+                            Example:\n  saltern-master recover plan --report '{\"cluster\":…}'")]
     Plan {
         /// The line that another survivor printed
         #[arg(long = "report", value_name = "LINE")]
         reports: Vec<String>,
     },
-    /// Let this master carry on alone, with everything that it holds; the lost ones are refused from then on
-    #[command(after_help = "Look at `recover plan` first. Running it again after any failure is harmless.")]
+    /// Let this master carry on alone, with everything that it holds; the lost ones are refused
+    /// from then on
+    #[command(after_help = "Look at `recover plan` first. \
+                            Running it again after any failure is harmless.")]
     Apply {
         /// The cluster, as `recover plan` names it
         #[arg(long, value_name = "CLUSTER-ID")]
         confirm: ClusterId,
-        /// A copy of the directory `repositories` of another survivor, for revisions of files that this master lacks
+        /// A copy of the directory `repositories` of another survivor, for revisions of files that
+        /// this master lacks
         #[arg(long, value_name = "COPY", value_parser = copy_of_repositories)]
         repositories: Vec<PathBuf>,
         #[command(flatten)]
@@ -49,7 +53,11 @@ fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
 }
 
 /// Carries out a step.
-pub async fn run(config: Config, command: RecoverCommand, inputs: Inputs) -> Result<u8, MasterCliError> {
+pub async fn run(
+    config: Config,
+    command: RecoverCommand,
+    inputs: Inputs,
+) -> Result<u8, MasterCliError> {
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
         match command {
@@ -57,7 +65,10 @@ pub async fn run(config: Config, command: RecoverCommand, inputs: Inputs) -> Res
                 let own = report(&config, &engine, &SystemDisk)?;
                 let mut text = format!("{own}\n");
                 let line = own.line();
-                let others = reports.iter().map(|line| Report::parse(line)).collect::<Result<Vec<_>, _>>()?;
+                let others = reports
+                    .iter()
+                    .map(|line| Report::parse(line))
+                    .collect::<Result<Vec<_>, _>>()?;
                 let plan = Plan::of(std::iter::once(own).chain(others).collect())?;
                 text += &format!("{plan}\n\nreport {line}");
                 Ok(text)

@@ -31,7 +31,8 @@ pub struct RestoreArguments {
     /// A further cluster whose minions are to follow; the archive's own does anyway
     #[arg(long, value_name = "CLUSTER-ID")]
     replaces: Vec<ClusterId>,
-    /// The generation of the new cluster, above that which its minions have seen; the archive's plus 1000 by default
+    /// The generation of the new cluster, above that which its minions have seen; the archive's
+    /// plus 1000 by default
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
 }
@@ -48,7 +49,11 @@ impl RestoreArguments {
 }
 
 /// Restores and says what was restored.
-pub async fn run(config: Config, arguments: RestoreArguments, inputs: Inputs) -> Result<u8, MasterCliError> {
+pub async fn run(
+    config: Config,
+    arguments: RestoreArguments,
+    inputs: Inputs,
+) -> Result<u8, MasterCliError> {
     let RestoreArguments { archive, replaces, generation, .. } = arguments;
     let file = inputs.archive.ok_or(MasterCliError::NoInput("archive"))?;
     let root_key = inputs.root_key.map(|root| root.key);
@@ -58,7 +63,8 @@ pub async fn run(config: Config, arguments: RestoreArguments, inputs: Inputs) ->
         restore(&config, &request, &engine, (&SystemDisk, &SystemEntropy, &SystemClock::new()))
     };
     let restored = tokio::task::spawn_blocking(work).await;
-    let restored = restored.map_err(|error| MasterCliError::Core(format!("the restore ended early: {error}")))?;
+    let restored = restored
+        .map_err(|error| MasterCliError::Core(format!("the restore ended early: {error}")))?;
     println!("{}", restored?);
     Ok(0)
 }

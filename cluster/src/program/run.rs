@@ -11,12 +11,12 @@ use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine, cause_of, tell_
 use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::space::require_writable;
-use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
 use saltern_members::bootstrap;
+use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
 use saltern_members::membership::{removed, wiped};
 use saltern_members::regions::duty;
 use saltern_node::backup_schedule::BackupSchedule;
-use saltern_node::{DiskWatch, Edges, NodeError, Node, NodeConfig, bind_address, removed_words};
+use saltern_node::{DiskWatch, Edges, Node, NodeConfig, NodeError, bind_address, removed_words};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::StopSignals;
@@ -31,8 +31,9 @@ use saltern_wire::master::Endpoints;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// A panic anywhere but in a pillar ends the process, after its message. A master that lost a task or a thread would go on and do
-/// half of its work, a writer of the log perhaps; peers and the supervisor know how to handle a dead one.
+/// A panic anywhere but in a pillar ends the process, after its message. A master that lost a task
+/// or a thread would go on and do half of its work, a writer of the log perhaps; peers and the
+/// supervisor know how to handle a dead one.
 fn end_on_panic() {
     let say = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -43,16 +44,22 @@ fn end_on_panic() {
     }));
 }
 
-/// Runs a master until it is asked to stop or cannot go on. `remedy` is what brings it back if its data cannot be trusted;
-/// `beside` begins once it runs.
-pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Result<(), MasterCliError> {
+/// Runs a master until it is asked to stop or cannot go on. `remedy` is what brings it back if its
+/// data cannot be trusted; `beside` begins once it runs.
+pub async fn run(
+    config: Config,
+    remedy: &str,
+    beside: impl FnOnce(&Node),
+) -> Result<(), MasterCliError> {
     logging::start(&config);
     end_on_panic();
     saltern_pubsub::signals::log_user_signals().map_err(MasterCliError::Signals)?;
     let credentials = Arc::new(Credentials::load(&SystemDisk, &config.data_dir)?);
     let doubted = Quarantine::read(&SystemDisk, &config.data_dir);
     let path = || config.data_dir.join(QUARANTINE_FILE).display().to_string();
-    if let Some(quarantine) = doubted.map_err(|source| MasterCliError::File { path: path(), source })? {
+    if let Some(quarantine) =
+        doubted.map_err(|source| MasterCliError::File { path: path(), source })?
+    {
         let cause = format!("{} (since {})", quarantine.cause, quarantine.since);
         return Err(take_no_part(&config, &credentials, &cause, remedy).await);
     }
@@ -61,41 +68,62 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         full_disk::wait_for_room(&config, &credentials).await;
     }
     let limits = connection_limits(&config)?;
-    // Everything that follows writes; what the stores would say of a disk that takes nothing is harder to read.
+    // Everything that follows writes; what the stores would say of a disk that takes nothing is
+    // harder to read.
     require_writable(&config.data_dir)?;
     let bootstrap = bootstrap::pending(&SystemDisk, &config.data_dir)?;
     let mesh = Mesh::new(Arc::new(
-        TlsMesh::of(&credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
+        TlsMesh::of(&credentials)?
+            .from_interface(config.interface)
+            .with_congestion(config.tcp_congestion.clone()),
     ));
     if let Some(master_list) = removed::look(&credentials, &mesh).await {
-        return Err(MasterCliError::Removed(removed_words(&credentials, master_list.generation, master_list.version)));
+        return Err(MasterCliError::Removed(removed_words(
+            &credentials,
+            master_list.generation,
+            master_list.version,
+        )));
     }
-    if let Some(cause) = wiped::look(&config.data_dir, &credentials, &mesh, bootstrap.is_some()).await {
+    if let Some(cause) =
+        wiped::look(&config.data_dir, &credentials, &mesh, bootstrap.is_some()).await
+    {
         return Err(quarantine(&config, &credentials, &cause, remedy).await);
     }
-    let isolation =
-        Isolation::start().map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
+    let isolation = Isolation::start()
+        .map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
     let (edges, proxy) = edges(&config, &credentials, limits, &isolation, &drill)?;
-    // The API's addresses are taken first: a second master with the same configuration ends here, before it touches a log.
+    // The API's addresses are taken first: a second master with the same configuration ends here,
+    // before it touches a log.
     let tcp = saltern_api::http::bind_tcp(config.bind(config.api_port))?;
-    let node = match Node::start(node_config(&config, &drill), edges, Arc::clone(&credentials), bootstrap).await {
-        Ok(node) => node,
-        Err(error) => {
-            let Some(cause) = error.corruption() else {
-                require_writable(&config.data_dir)?;
-                return Err(error.into());
-            };
-            return Err(quarantine(&config, &credentials, &cause, remedy).await);
-        }
-    };
+    let node =
+        match Node::start(node_config(&config, &drill), edges, Arc::clone(&credentials), bootstrap)
+            .await
+        {
+            Ok(node) => node,
+            Err(error) => {
+                let Some(cause) = error.corruption() else {
+                    require_writable(&config.data_dir)?;
+                    return Err(error.into());
+                };
+                return Err(quarantine(&config, &credentials, &cause, remedy).await);
+            }
+        };
     bootstrap::settle(&SystemDisk, &config.data_dir)?;
     let unix = saltern_api::http::bind_unix(&config.socket).await?;
     let token = bootstrap::api_token(&SystemDisk, &config.api_token_file);
-    let token = token.map_err(|source| MasterCliError::File { path: config.api_token_file.display().to_string(), source })?;
+    let token = token.map_err(|source| MasterCliError::File {
+        path: config.api_token_file.display().to_string(),
+        source,
+    })?;
     let schedule = config.backup.clone().map(|plan| BackupSchedule::start(plan, &node));
     for destination in config.audit_copies.clone() {
-        let copy = saltern_node::audit_export::run(destination, node.consensus.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
+        let copy = saltern_node::audit_export::run(
+            destination,
+            node.consensus.clone(),
+            Arc::clone(&node.io.disk),
+            node.data_dir().into(),
+        );
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
     }
     let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
@@ -110,8 +138,9 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         () = stop_signals.next() => None,
         profile = duty::turn_to_start(&node.consensus) => {
             tracing::info!(%profile, "the cluster has another profile: this process starts anew to run with it");
-            // The API holds the tables and keeps them from being closed, and what is not closed is not written: the next process
-            // would find the former profile, and start anew without end.
+            // The API holds the tables and keeps them from being closed, and what is not closed is
+            // not written: the next process would find the former profile, and start anew without
+            // end.
             drop(api);
             stop(node).await;
             return Err(start_anew());
@@ -149,12 +178,15 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         }
         Some(NodeError::Newer(cause)) => Err(MasterCliError::Newer(cause)),
         Some(NodeError::Disk(cause)) => {
-            // What the store says of the write is exact, what the disk says now is easier to act on.
+            // What the store says of the write is exact, what the disk says now is easier to act
+            // on.
             require_writable(&config.data_dir)?;
             Err(MasterCliError::Write { dir: config.data_dir.display().to_string(), cause })
         }
         Some(NodeError::Removed(cause)) => Err(MasterCliError::Removed(cause)),
-        Some(NodeError::Corrupt(cause)) => Err(quarantine(&config, &credentials, &cause, remedy).await),
+        Some(NodeError::Corrupt(cause)) => {
+            Err(quarantine(&config, &credentials, &cause, remedy).await)
+        }
     }
 }
 
@@ -165,8 +197,14 @@ async fn stop(node: Node) {
 
 /// Starts to follow the configured directories and remotes.
 fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
-    let sources = Sources::new(node.files.clone(), node.pillar.clone(), config.sources.clone(), &config.data_dir);
-    let mut private = vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
+    let sources = Sources::new(
+        node.files.clone(),
+        node.pillar.clone(),
+        config.sources.clone(),
+        &config.data_dir,
+    );
+    let mut private =
+        vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
     private.push(config.pillar.gpg_keydir.clone());
     private.extend(config.backup.iter().map(|plan| plan.dir.clone()));
     Followers::start(sources, &node.credentials, &private, node.tasks(), node.stopping())
@@ -174,21 +212,33 @@ fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
 
 /// What a browser may call this master by, on its own machine and from others.
 fn page_hosts(config: &Config) -> Vec<String> {
-    let mut hosts =
-        vec![config.advertise.clone(), config.interface.to_string(), "localhost".into(), "127.0.0.1".into()];
+    let mut hosts = vec![
+        config.advertise.clone(),
+        config.interface.to_string(),
+        "localhost".into(),
+        "127.0.0.1".into(),
+    ];
     hosts.dedup();
     hosts
 }
 
-/// Puts a new process in the place of this one: the same program, arguments, environment and process id, so that the
-/// supervisor notices nothing. Everything that was open is closed by it. Returns only if that fails.
+/// Puts a new process in the place of this one: the same program, arguments, environment and
+/// process id, so that the supervisor notices nothing. Everything that was open is closed by it.
+/// Returns only if that fails.
 fn start_anew() -> MasterCliError {
     let error = down::exec_again(None);
-    MasterCliError::Core(format!("this master stopped in order to start anew, and does not start again by itself: {error}"))
+    MasterCliError::Core(format!(
+        "this master stopped in order to start anew, and does not start again by itself: {error}"
+    ))
 }
 
 /// Notes durably that this master's data cannot be trusted, once nothing of it runs any more.
-async fn quarantine(config: &Config, credentials: &Credentials, cause: &str, remedy: &str) -> MasterCliError {
+async fn quarantine(
+    config: &Config,
+    credentials: &Credentials,
+    cause: &str,
+    remedy: &str,
+) -> MasterCliError {
     let quarantine = Quarantine {
         master: credentials.master,
         name: credentials.name.clone(),
@@ -203,7 +253,12 @@ async fn quarantine(config: &Config, credentials: &Credentials, cause: &str, rem
 }
 
 /// Tells the log, systemd and the other masters, and gives what this process ends with.
-async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, remedy: &str) -> MasterCliError {
+async fn take_no_part(
+    config: &Config,
+    credentials: &Credentials,
+    cause: &str,
+    remedy: &str,
+) -> MasterCliError {
     tracing::error!(master = %credentials.master, cause, remedy, "this master is quarantined and takes no part");
     let status = format!("quarantined: {cause}; run `{remedy}`");
     // Outside systemd this does nothing.
@@ -211,7 +266,9 @@ async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, r
     match (TlsMesh::of(credentials), credentials.master_list.verify(&credentials.ca)) {
         (Ok(transport), Ok(master_list)) => {
             let mesh = Mesh::new(Arc::new(
-                transport.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
+                transport
+                    .from_interface(config.interface)
+                    .with_congestion(config.tcp_congestion.clone()),
             ));
             mesh.learn(&master_list);
             let told = tell_peers(&mesh, &master_list, credentials.master, cause).await;
@@ -223,7 +280,8 @@ async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, r
     MasterCliError::Quarantined { cause: cause.into(), remedy: remedy.into() }
 }
 
-/// What the ZMTP proxies let through: what the operator asked for, if the system gives it, or as much as it gives.
+/// What the ZMTP proxies let through: what the operator asked for, if the system gives it, or as
+/// much as it gives.
 fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError> {
     let room = Room::read();
     let mut limits = ConnectionLimits::default();
@@ -237,7 +295,11 @@ fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError
     limits.congestion = config.tcp_congestion.clone();
     let connections = limits.connections_max;
     let descriptors = room.descriptors;
-    tracing::info!(connections, descriptors, "connections of minions that each of the two ports has room for");
+    tracing::info!(
+        connections,
+        descriptors,
+        "connections of minions that each of the two ports has room for"
+    );
     Ok(limits)
 }
 
@@ -248,11 +310,14 @@ fn edges(
     isolation: &Isolation,
     drill: &Drill,
 ) -> Result<(Edges, ZmtpProxy), MasterCliError> {
-    let mesh =
-        TlsMesh::of(credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone());
+    let mesh = TlsMesh::of(credentials)?
+        .from_interface(config.interface)
+        .with_congestion(config.tcp_congestion.clone());
     let connections_max = cast::saturating::<u64>(limits.connections_max);
-    let transport = ZmqTransport::new(limits)
-        .map_err(|source| MasterCliError::File { path: std::env::temp_dir().display().to_string(), source })?;
+    let transport = ZmqTransport::new(limits).map_err(|source| MasterCliError::File {
+        path: std::env::temp_dir().display().to_string(),
+        source,
+    })?;
     let proxy = ZmtpProxy { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);
     let transport = Arc::new(GuardedTransport::new(Arc::new(transport), drill.clone()));

@@ -4,9 +4,10 @@
 //!   asked in turn: the Raft core ─▶ the sessions' runtime ─▶ this loop ──▶ WATCHDOG=1, STATUS=…
 //! ```
 //!
-//! **Invariants.** The sign of life comes from what could hang: it goes out only after the loop that owns the group has answered
-//! a question and the threads of the sessions have run something. A timer beside them would go on ticking in a master that does
-//! nothing any more. A master without a quorum, or with a full disk, is alive: restarting it would make things worse.
+//! **Invariants.** The sign of life comes from what could hang: it goes out only after the loop
+//! that owns the group has answered a question and the threads of the sessions have run something.
+//! A timer beside them would go on ticking in a master that does nothing any more. A master without
+//! a quorum, or with a full disk, is alive: restarting it would make things worse.
 
 use saltern_api::routes::Api;
 use saltern_wire::LogicalTime;
@@ -31,7 +32,8 @@ pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
         match tokio::time::timeout(every, alive(api, sessions.as_ref())).await {
             Ok(Ok(())) => {
                 let status = status(api);
-                // Systemd that hears nothing ends this process: there is nothing better to do about it here.
+                // Systemd that hears nothing ends this process: there is nothing better to do about
+                // it here.
                 let _ = sd_notify::notify(&[NotifyState::Watchdog, NotifyState::Status(&status)]);
                 mute = None;
                 tokio::time::sleep(every).await;

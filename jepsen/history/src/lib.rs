@@ -1,13 +1,14 @@
-//! What happened, one line of JSON for every operation, in the order in which they ended. One form for the mixes
-//! and the simulation.
+//! What happened, one line of JSON for every operation, in the order in which they ended. One form
+//! for the mixes and the simulation.
 //!
 //! ```text
 //!   {"p": process, "f": what, "k": about what, "v": argument, "v2": second argument, "r": observed,
 //!    "ok": true|false, "ver": revision, "t0": ns, "t1": ns or -1}
 //! ```
 //!
-//! `t1 = -1` marks an operation whose outcome the client never learned. Times count from the beginning of the run on one monotonic clock
-//! (the machine's, or the simulated one), so they compare. Nothing else in a line is of the machine that wrote it.
+//! `t1 = -1` marks an operation whose outcome the client never learned. Times count from the
+//! beginning of the run on one monotonic clock (the machine's, or the simulated one), so they
+//! compare. Nothing else in a line is of the machine that wrote it.
 //!
 //! The same as Jepsen's EDN, for third-party tools: [`edn`].
 //!
@@ -96,7 +97,14 @@ impl<D: Clone> History<D> {
     pub fn note(&self, process: impl Into<String>, op: D, revision: u64, at: Duration) {
         let begun_ns = nanos(at);
         let ended_ns = cast::saturating::<i64>(begun_ns);
-        self.push(Operation { process: process.into(), op, ok: true, revision, begun_ns, ended_ns });
+        self.push(Operation {
+            process: process.into(),
+            op,
+            ok: true,
+            revision,
+            begun_ns,
+            ended_ns,
+        });
     }
 
     /// Adds something that was to happen at one moment, and whether it did.
@@ -118,7 +126,10 @@ impl<D: Clone> History<D> {
 }
 
 /// Writes JSON lines.
-pub fn write<D: Serialize>(operations: &[Operation<D>], out: &mut impl Write) -> std::io::Result<()> {
+pub fn write<D: Serialize>(
+    operations: &[Operation<D>],
+    out: &mut impl Write,
+) -> std::io::Result<()> {
     for operation in operations {
         serde_json::to_writer(&mut *out, operation)?;
         out.write_all(b"\n")?;
@@ -161,8 +172,9 @@ mod tests {
         let text = String::from_utf8(bytes).expect("text");
         assert_eq!(
             text,
-            "{\"p\":\"keys\",\"f\":\"decide\",\"k\":\"a\",\"v\":\"accept\",\"r\":false,\"ok\":false,\"ver\":0,\"t0\":5,\"t1\":-1}\n\
-             {\"p\":\"nemesis\",\"f\":\"phase\",\"k\":\"faults\",\"ok\":true,\"ver\":0,\"t0\":7,\"t1\":7}\n"
+            "{\"p\":\"keys\",\"f\":\"decide\",\"k\":\"a\",\"v\":\"accept\",\"r\":false,\"ok\":\
+             false,\"ver\":0,\"t0\":5,\"t1\":-1}\n{\"p\":\"nemesis\",\"f\":\"phase\",\"k\":\"\
+             faults\",\"ok\":true,\"ver\":0,\"t0\":7,\"t1\":7}\n"
         );
         assert_eq!(read::<Op>(&text).expect("reads"), history.operations());
     }

@@ -1,7 +1,8 @@
-//! What an operation may be: one variant for each thing that clients, faults and the final reads of a run do.
+//! What an operation may be: one variant for each thing that clients, faults and the final reads of
+//! a run do.
 //!
-//! A variant's fields stand in the line under `k` (about what), `v` and `v2` (arguments) and `r` (what was observed), so that a
-//! third-party checker can read it without knowing Saltern.
+//! A variant's fields stand in the line under `k` (about what), `v` and `v2` (arguments) and `r`
+//! (what was observed), so that a third-party checker can read it without knowing Saltern.
 
 use crate::overlap::Execution;
 use saltern_wire::Value;
@@ -36,7 +37,8 @@ pub enum Op {
         #[serde(rename = "r")]
         changed: bool,
     },
-    /// A client made a minion report a value to the mine. Carried out: a master said that it is committed.
+    /// A client made a minion report a value to the mine. Carried out: a master said that it is
+    /// committed.
     MineSend {
         /// The minion.
         #[serde(rename = "k")]
@@ -65,15 +67,17 @@ pub enum Op {
         /// The minion.
         #[serde(rename = "k")]
         minion: String,
-        /// Whether a majority confirmed it; otherwise it is as new as what this client has read before.
+        /// Whether a majority confirmed it; otherwise it is as new as what this client has read
+        /// before.
         #[serde(rename = "v")]
         consistent: bool,
         /// What was there.
         #[serde(rename = "r")]
         counter: Option<u64>,
     },
-    /// A minion that never showed its key before showed it to a master. Carried out: it was told how its key stands, which a
-    /// master says only of a key that is committed. The set of keys grows by it.
+    /// A minion that never showed its key before showed it to a master. Carried out: it was told
+    /// how its key stands, which a master says only of a key that is committed. The set of keys
+    /// grows by it.
     Enrol {
         /// The minion.
         #[serde(rename = "k")]
@@ -90,14 +94,16 @@ pub enum Op {
         /// The master that it asked.
         #[serde(rename = "v")]
         master: String,
-        /// Whether the master was cut off from a majority meanwhile: it may then let in whom it knew last.
+        /// Whether the master was cut off from a majority meanwhile: it may then let in whom it
+        /// knew last.
         #[serde(rename = "v2")]
         apart: bool,
         /// Whether the master took it for accepted.
         #[serde(rename = "r")]
         accepted: bool,
     },
-    /// A client changed a register. Every register has one client that writes it, and its value rises with every write.
+    /// A client changed a register. Every register has one client that writes it, and its value
+    /// rises with every write.
     SetRegister {
         /// Which.
         #[serde(rename = "k")]
@@ -126,8 +132,8 @@ pub enum Op {
         #[serde(rename = "r")]
         values: BTreeMap<String, u64>,
     },
-    /// A client appended one element to several lists by one command: a job for several minions, which takes its place among the
-    /// jobs of each of them. All lists of a round begin empty.
+    /// A client appended one element to several lists by one command: a job for several minions,
+    /// which takes its place among the jobs of each of them. All lists of a round begin empty.
     Append {
         /// The round: lists of different rounds have nothing to do with each other.
         #[serde(rename = "k")]
@@ -142,7 +148,8 @@ pub enum Op {
         #[serde(rename = "r")]
         jid: Option<String>,
     },
-    /// A consistent read of all lists of a round at one revision. A list that is not named is empty.
+    /// A consistent read of all lists of a round at one revision. A list that is not named is
+    /// empty.
     ReadLists {
         /// The round.
         #[serde(rename = "k")]
@@ -208,7 +215,8 @@ pub enum Op {
         #[serde(rename = "r")]
         cause: Option<String>,
     },
-    /// A master went on running on data that `saltern-master check` calls corrupt, and that it had to read.
+    /// A master went on running on data that `saltern-master check` calls corrupt, and that it had
+    /// to read.
     RanCorrupt {
         /// Which.
         #[serde(rename = "k")]
@@ -349,7 +357,8 @@ impl Op {
 pub enum ReadMode {
     /// A majority confirmed that nothing newer was acknowledged when it began.
     Consistent,
-    /// As new as the revision that the client handed in: what it wrote or saw before, at whichever master.
+    /// As new as the revision that the client handed in: what it wrote or saw before, at whichever
+    /// master.
     Session,
     /// Whatever the master had applied.
     Local,
@@ -385,7 +394,8 @@ pub struct JobSeen {
 
 /// A short digest of a returned value.
 pub fn digest(value: &Value) -> String {
-    // Every key of a JSON value is text, so this cannot fail; an empty digest would match nothing anyway.
+    // Every key of a JSON value is text, so this cannot fail; an empty digest would match nothing
+    // anyway.
     let bytes = serde_json::to_vec(value).unwrap_or_default();
     hex::encode(&blake3::hash(&bytes).as_bytes()[..8])
 }

@@ -1,15 +1,16 @@
 //! P17: a batched job never runs on more minions at one time than its size allows.
 //!
-//! The check uses only what the minions recorded when they started and finished the job. It does not believe what masters say about
-//! slots. The simulation and the runs on real processes both use it.
+//! The check uses only what the minions recorded when they started and finished the job. It does
+//! not believe what masters say about slots. The simulation and the runs on real processes both use
+//! it.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// One run of a job on one minion.
 ///
-/// `start` and `end` are positions on any scale that all executions of the job share: simulated nanoseconds, or line numbers of a
-/// file that all minions append to.
+/// `start` and `end` are positions on any scale that all executions of the job share: simulated
+/// nanoseconds, or line numbers of a file that all minions append to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Execution {
     /// The minion.
@@ -34,13 +35,18 @@ pub struct Overlap {
 impl fmt::Display for Overlap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { job, size, minions } = self;
-        write!(f, "P17: {job} has a batch size of {size}, but ran on {} at one time", minions.join(", "))
+        write!(
+            f,
+            "P17: {job} has a batch size of {size}, but ran on {} at one time",
+            minions.join(", ")
+        )
     }
 }
 
 impl std::error::Error for Overlap {}
 
-/// Checks that at most `size` of the `executions` of `job` ran at one time, and returns the first overlap otherwise.
+/// Checks that at most `size` of the `executions` of `job` ran at one time, and returns the first
+/// overlap otherwise.
 ///
 /// An execution that starts exactly when another one ends does not overlap it.
 pub fn check(job: &str, size: u64, executions: &[Execution]) -> Result<(), Overlap> {
@@ -66,8 +72,11 @@ mod tests {
 
     /// Returns the minions that overlap, which are named by their index in `spans`.
     fn overlapping(size: u64, spans: &[(u64, u64)]) -> Vec<String> {
-        let execution =
-            |(index, &(start, end)): (usize, &(u64, u64))| Execution { minion: index.to_string(), start, end };
+        let execution = |(index, &(start, end)): (usize, &(u64, u64))| Execution {
+            minion: index.to_string(),
+            start,
+            end,
+        };
         let executions: Vec<Execution> = spans.iter().enumerate().map(execution).collect();
         check("job", size, &executions).err().map(|overlap| overlap.minions).unwrap_or_default()
     }

@@ -1,7 +1,8 @@
 //! The edges of one simulated machine: its clocks, its random bytes, its small files.
 //!
-//! **Invariants.** Time is turmoil's, random bytes come from the seed, and nothing here looks at the machine that runs the
-//! simulation. A disk belongs to the machine, not to its software: it outlives every crash.
+//! **Invariants.** Time is turmoil's, random bytes come from the seed, and nothing here looks at
+//! the machine that runs the simulation. A disk belongs to the machine, not to its software: it
+//! outlives every crash.
 
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
@@ -12,8 +13,8 @@ use saltern_wire::testing::planted::{self, Planted};
 use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// What the right clocks show when a simulation begins: 2026-11-23 00:00:00 UTC.
@@ -22,7 +23,8 @@ const WALL_MICROS_FIRST: u64 = 1_795_392_000_000_000;
 /// How long a disk takes to write out by itself what was never synced.
 const WRITE_BACK: Duration = Duration::from_secs(5);
 
-/// The wall clock of one machine, which may be wrong, step and drift. Clones are the same one; it outlives every boot.
+/// The wall clock of one machine, which may be wrong, step and drift. Clones are the same one; it
+/// outlives every boot.
 #[derive(Debug, Clone, Default)]
 pub struct WallClock(Arc<Mutex<Wall>>);
 
@@ -99,7 +101,8 @@ impl SimClock {
 }
 
 impl Clock for SimClock {
-    /// Counts from the boot, as a process's clock does: code that compares readings of two boots is wrong and shows here.
+    /// Counts from the boot, as a process's clock does: code that compares readings of two boots is
+    /// wrong and shows here.
     fn monotonic(&self) -> Duration {
         self.now().saturating_sub(self.booted)
     }
@@ -134,10 +137,11 @@ impl Entropy for SimEntropy {
 
 /// One machine's small files. Clones are the same disk.
 ///
-/// Every operation of [`Disk`] is durable when it returns, and in one thread no crash falls into the middle of one: what
-/// was written is what survives. With a planted bug that leaves out a sync, it is durable [`WRITE_BACK`] later, and until then
-/// [`SimDisk::power_off`] undoes it. A disk that refuses writes ([`SimDisk::refuse`]) keeps half of what was to be appended: its
-/// contents are undefined after an error. One that rots ([`SimDisk::rot`]) says nothing.
+/// Every operation of [`Disk`] is durable when it returns, and in one thread no crash falls into
+/// the middle of one: what was written is what survives. With a planted bug that leaves out a sync,
+/// it is durable [`WRITE_BACK`] later, and until then [`SimDisk::power_off`] undoes it. A disk that
+/// refuses writes ([`SimDisk::refuse`]) keeps half of what was to be appended: its contents are
+/// undefined after an error. One that rots ([`SimDisk::rot`]) says nothing.
 #[derive(Debug, Clone, Default)]
 pub struct SimDisk {
     files: Arc<Mutex<BTreeMap<PathBuf, Vec<u8>>>>,
@@ -178,13 +182,18 @@ impl SimDisk {
 
     fn require_writable(&self, path: &Path) -> Result<()> {
         let refusal = *self.refusal.lock();
-        refusal.map_or(Ok(()), |kind| Err(Error::new(kind, format!("{}: the simulated disk: {kind}", path.display()))))
+        refusal.map_or(Ok(()), |kind| {
+            Err(Error::new(kind, format!("{}: the simulated disk: {kind}", path.display())))
+        })
     }
 
-    /// Flips a bit of a file, counted from its beginning and around. False if there is none to flip.
+    /// Flips a bit of a file, counted from its beginning and around. False if there is none to
+    /// flip.
     pub fn rot(&self, path: &Path, bit: usize) -> bool {
         let mut files = self.files.lock();
-        let Some(bytes) = files.get_mut(path).filter(|bytes| !bytes.is_empty()) else { return false };
+        let Some(bytes) = files.get_mut(path).filter(|bytes| !bytes.is_empty()) else {
+            return false;
+        };
         let bit = bit % (bytes.len() * 8);
         bytes[bit / 8] ^= 1 << (bit % 8);
         true
@@ -210,7 +219,11 @@ impl Disk for SimDisk {
     fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>> {
         match self.files.lock().get(path) {
             Some(bytes) if bytes.len() as u64 > bytes_max => {
-                let cause = format!("{} has {} bytes, the limit is {bytes_max}", path.display(), bytes.len());
+                let cause = format!(
+                    "{} has {} bytes, the limit is {bytes_max}",
+                    path.display(),
+                    bytes.len()
+                );
                 Err(Error::new(ErrorKind::FileTooLarge, cause))
             }
             found => Ok(found.cloned()),
@@ -226,7 +239,11 @@ impl Disk for SimDisk {
 
     fn append(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         if let Err(refused) = self.require_writable(path) {
-            self.files.lock().entry(path.into()).or_default().extend_from_slice(&bytes[..bytes.len() / 2]);
+            self.files
+                .lock()
+                .entry(path.into())
+                .or_default()
+                .extend_from_slice(&bytes[..bytes.len() / 2]);
             return Err(refused);
         }
         self.change(path, Planted::JournalNotFsynced);
@@ -237,8 +254,9 @@ impl Disk for SimDisk {
     fn remove(&self, path: &Path) -> Result<()> {
         self.require_writable(path)?;
         // Its directory is synced, and with it every name there.
-        self.unsynced.lock()
-            .retain(|change| change.path.parent() != path.parent() || planted::is(Planted::JournalNotFsynced));
+        self.unsynced.lock().retain(|change| {
+            change.path.parent() != path.parent() || planted::is(Planted::JournalNotFsynced)
+        });
         self.files.lock().remove(path);
         Ok(())
     }
@@ -278,7 +296,10 @@ mod tests {
         software.append(Path::new("/m/a"), b"2").expect("written");
         drop(software);
         assert_eq!(disk.list(Path::new("/m")).expect("listed"), ["a", "b"]);
-        assert_eq!(disk.read(Path::new("/m/a"), 10).expect("read").as_deref(), Some(b"12".as_slice()));
+        assert_eq!(
+            disk.read(Path::new("/m/a"), 10).expect("read").as_deref(),
+            Some(b"12".as_slice())
+        );
         assert!(disk.read(Path::new("/m/b"), 2).is_err(), "longer than asked for");
         disk.remove(Path::new("/m/b")).expect("removed");
         assert_eq!(disk.read(Path::new("/m/b"), 10).expect("read"), None);
@@ -291,9 +312,15 @@ mod tests {
         disk.append(path, b"1234").expect("written");
         disk.refuse(Some(ErrorKind::StorageFull));
         assert_eq!(disk.append(path, b"5678").expect_err("full").kind(), ErrorKind::StorageFull);
-        assert!(disk.replace(path, b"new").is_err() && disk.remove(path).is_err() && disk.is_refusing());
+        assert!(
+            disk.replace(path, b"new").is_err() && disk.remove(path).is_err() && disk.is_refusing()
+        );
         disk.refuse(None);
-        assert_eq!(disk.read(path, 10).expect("read").as_deref(), Some(b"123456".as_slice()), "half of it");
+        assert_eq!(
+            disk.read(path, 10).expect("read").as_deref(),
+            Some(b"123456".as_slice()),
+            "half of it"
+        );
         assert!(disk.rot(path, 6 * 8 + 1), "counted around");
         assert_eq!(disk.read(path, 10).expect("read").as_deref(), Some(b"323456".as_slice()));
         disk.format();

@@ -1,5 +1,6 @@
-//! The operations of the simulation, in the one form of [`saltern_history`]. Times are simulated nanoseconds since the beginning.
-//! Nothing in a line depends on the machine that ran the simulation: the same seed gives the same bytes.
+//! The operations of the simulation, in the one form of [`saltern_history`]. Times are simulated
+//! nanoseconds since the beginning. Nothing in a line depends on the machine that ran the
+//! simulation: the same seed gives the same bytes.
 
 pub use saltern_history::{NEVER, nanos, read, to_bytes, write};
 
@@ -128,8 +129,8 @@ pub enum Op {
 pub struct JobSeen {
     /// The request that opened it: the simulated operators write it into the job as its user.
     pub request: String,
-    /// Whether it is of the kind that minions may run again after a crash, or that the agent carries out itself: neither is counted
-    /// when it starts.
+    /// Whether it is of the kind that minions may run again after a crash, or that the agent
+    /// carries out itself: neither is counted when it starts.
     pub pure: bool,
     /// Whether its time to be accepted may have ended within the run.
     pub may_expire: bool,
@@ -159,7 +160,11 @@ mod tests {
         let history = History::default();
         history.push(Operation {
             process: "operator-1".into(),
-            op: Op::Submit { request: "ab".into(), minions: BTreeSet::from(["a".into()]), jid: None },
+            op: Op::Submit {
+                request: "ab".into(),
+                minions: BTreeSet::from(["a".into()]),
+                jid: None,
+            },
             ok: false,
             revision: 0,
             begun_ns: 5,
@@ -170,8 +175,9 @@ mod tests {
         let text = String::from_utf8(bytes).expect("text");
         assert_eq!(
             text,
-            "{\"p\":\"operator-1\",\"f\":\"submit\",\"k\":\"ab\",\"v\":[\"a\"],\"r\":null,\"ok\":false,\"ver\":0,\"t0\":5,\"t1\":-1}\n\
-             {\"p\":\"nemesis\",\"f\":\"fault\",\"k\":\"crash m1\",\"ok\":true,\"ver\":0,\"t0\":7,\"t1\":7}\n"
+            "{\"p\":\"operator-1\",\"f\":\"submit\",\"k\":\"ab\",\"v\":[\"a\"],\"r\":null,\"ok\":\
+             false,\"ver\":0,\"t0\":5,\"t1\":-1}\n{\"p\":\"nemesis\",\"f\":\"fault\",\"k\":\"\
+             crash m1\",\"ok\":true,\"ver\":0,\"t0\":7,\"t1\":7}\n"
         );
         assert_eq!(read::<Op>(&text).expect("reads"), history.operations());
     }

@@ -1,9 +1,11 @@
-//! Looks for planted bugs: seed after seed of the plan that should bring one out, until something is broken.
+//! Looks for planted bugs: seed after seed of the plan that should bring one out, until something
+//! is broken.
 //!
-//! **Invariants.** A bug counts as caught only if the same seed without it breaks nothing: what was found is the bug's doing. Every
-//! run has a process of its own, because some bugs end theirs.
+//! **Invariants.** A bug counts as caught only if the same seed without it breaks nothing: what was
+//! found is the bug's doing. Every run has a process of its own, because some bugs end theirs.
 //!
-//! **It refuses** to hunt bugs in the storage engine: the simulation models the engine's recovery but does not run the engine.
+//! **It refuses** to hunt bugs in the storage engine: the simulation models the engine's recovery
+//! but does not run the engine.
 
 use crate::plan::Nemesis;
 use crate::process::outcome;
@@ -82,18 +84,27 @@ impl fmt::Display for Caught {
         let nemesis = self.hunt.nemesis;
         let after = format!("{} runs, {} simulated seconds", self.runs, self.simulated.as_secs());
         let Some(by) = &self.by else {
-            return write!(f, "| planted: {bug} | not caught by simulation `{nemesis}` | after {after} |");
+            return write!(
+                f,
+                "| planted: {bug} | not caught by simulation `{nemesis}` | after {after} |"
+            );
         };
         if self.also_without {
             return write!(
                 f,
-                "| planted: {bug} | not proven: seed {} breaks something without it | after {after} |",
+                "| planted: {bug} | not proven: seed {} breaks something without it | \
+                 after {after} |",
                 by.seed
             );
         }
         let what = self.broken.first().map_or("", String::as_str).replace('|', "/");
         let short: String = what.chars().take(160).collect();
-        write!(f, "| planted: {bug} | caught by simulation `{nemesis}`, seed {}: {short} | after {after} |", by.seed)
+        write!(
+            f,
+            "| planted: {bug} | caught by simulation `{nemesis}`, seed {}: {short} | \
+             after {after} |",
+            by.seed
+        )
     }
 }
 

@@ -12,7 +12,10 @@ use std::sync::Arc;
 const COPIES: [&str; 2] = ["list", "folder/list"];
 
 /// The list of a revision. `Refused` if its copies differ.
-pub fn read(repository: Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<u64>, RepositoryError> {
+pub fn read(
+    repository: Arc<dyn Repository>,
+    commit: ObjectId,
+) -> Result<Vec<u64>, RepositoryError> {
     let view = View::open(repository, commit)?;
     let [first, second] = COPIES.map(|path| {
         let text = String::from_utf8_lossy(&view.read(path)?.unwrap_or_default()).into_owned();
@@ -21,7 +24,9 @@ pub fn read(repository: Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<u64
     let first = first?;
     let second = second?;
     if first != second || first.is_empty() {
-        return Err(RepositoryError::Refused(format!("{commit} is half a tree: {first:?} and {second:?}")));
+        return Err(RepositoryError::Refused(format!(
+            "{commit} is half a tree: {first:?} and {second:?}"
+        )));
     }
     Ok(first)
 }
@@ -30,7 +35,8 @@ pub fn read(repository: Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<u64
 pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     let tree = TreeKind::Files;
     let environment = Environment::base();
-    let current = files.consensus().tables().environment(tree, &environment).map(|record| record.current);
+    let current =
+        files.consensus().tables().environment(tree, &environment).map(|record| record.current);
     let (before, previous) = current.map(|current| (current.commit, current.version)).unzip();
     if let Some(before) = before {
         files.require(tree, before).await?;
@@ -38,13 +44,21 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     let _writing = files.writing(tree).await;
     let written = files.with(tree, move |repository| {
         let list = before.map_or(Ok(Vec::new()), |before| read(Arc::clone(repository), before))?;
-        let lines: String = list.iter().chain([&number]).map(|number| format!("{number}\n")).collect();
+        let lines: String =
+            list.iter().chain([&number]).map(|number| format!("{number}\n")).collect();
         // Each copy begins with its name, so that they are two objects.
         let [first, second] = COPIES.map(|path| format!("{path}\n{lines}"));
-        layer::from_files(&**repository, &[(COPIES[0], first.as_bytes()), (COPIES[1], second.as_bytes())])
+        layer::from_files(
+            &**repository,
+            &[(COPIES[0], first.as_bytes()), (COPIES[1], second.as_bytes())],
+        )
     });
     let commit = written.await.map_err(|error| {
-        let code = if matches!(error, RepositoryError::Refused(_)) { ApiErrorCode::Internal } else { ApiErrorCode::Busy };
+        let code = if matches!(error, RepositoryError::Refused(_)) {
+            ApiErrorCode::Internal
+        } else {
+            ApiErrorCode::Busy
+        };
         ApiError::new(code, error.to_string())
     })?;
     let sources = vec![Source {
@@ -55,6 +69,14 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         commit: None,
         master: None,
     }];
-    let advance = Advance { tree, environment, previous, commit, sources, subject: number.to_string(), forced: false };
+    let advance = Advance {
+        tree,
+        environment,
+        previous,
+        commit,
+        sources,
+        subject: number.to_string(),
+        forced: false,
+    };
     files.advance(None, advance, None).await
 }

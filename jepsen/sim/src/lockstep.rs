@@ -1,7 +1,9 @@
-//! The real state engine inside the simulation. It blocks, so it gets a thread; but only one of the two threads runs at a time.
+//! The real state engine inside the simulation. It blocks, so it gets a thread; but only one of the
+//! two threads runs at a time.
 //!
-//! **Invariant.** The simulation waits while the engine works, and the engine waits while its request travels. Its clock stands
-//! still, and its directory is new for each run, so a seed still decides everything.
+//! **Invariant.** The simulation waits while the engine works, and the engine waits while its
+//! request travels. Its clock stands still, and its directory is new for each run, so a seed still
+//! decides everything.
 
 use saltern_minion::executor::Work;
 use saltern_minion::modules::{self, Context, FunctionError, Outcomes};
@@ -48,9 +50,13 @@ impl Clock for StoppedClock {
 pub async fn run(work: Work, context: Context, relay: Relay) -> Outcome {
     let (tell, turns) = mpsc::channel();
     let function = work.function.clone();
-    std::thread::spawn(move || drop(tell.send(Turn::Ended(call(work, context, Lockstep(tell.clone()))))));
+    std::thread::spawn(move || {
+        drop(tell.send(Turn::Ended(call(work, context, Lockstep(tell.clone())))))
+    });
     loop {
-        let turn = turns.recv().unwrap_or_else(|_| Turn::Ended(Err(FunctionError::Failed("the engine panicked".into()))));
+        let turn = turns.recv().unwrap_or_else(|_| {
+            Turn::Ended(Err(FunctionError::Failed("the engine panicked".into())))
+        });
         let (request, reply) = match turn {
             Turn::Asks(request, reply) => (request, reply),
             Turn::Ended(result) => return modules::outcome(&function, result, 0),

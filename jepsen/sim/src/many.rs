@@ -1,7 +1,8 @@
-//! Many runs in parallel: each on a thread of its own, so that none sees another one's random numbers.
+//! Many runs in parallel: each on a thread of its own, so that none sees another one's random
+//! numbers.
 //!
-//! **Invariant.** A panic is a result like others: the run says what panicked *first*. A runtime that shuts down drops its tasks,
-//! and some of those panic after it, which hides the cause.
+//! **Invariant.** A panic is a result like others: the run says what panicked *first*. A runtime
+//! that shuts down drops its tasks, and some of those panic after it, which hides the cause.
 
 use crate::check::Violation;
 use crate::history::to_bytes;
@@ -10,8 +11,8 @@ use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, set_hook, take_hook};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Threads that runs are spread over: the machines have two cores.
@@ -61,15 +62,21 @@ fn note_panic(info: &PanicHookInfo<'_>, usual: &dyn Fn(&PanicHookInfo<'_>)) {
     });
 }
 
-/// What panicked and where, without the directory in which this machine keeps other people's source.
+/// What panicked and where, without the directory in which this machine keeps other people's
+/// source.
 fn in_words(info: &PanicHookInfo<'_>) -> String {
     let payload = info.payload();
-    let said = payload.downcast_ref::<&str>().copied().or(payload.downcast_ref::<String>().map(String::as_str));
+    let said = payload
+        .downcast_ref::<&str>()
+        .copied()
+        .or(payload.downcast_ref::<String>().map(String::as_str));
     let said = said.unwrap_or("a panic without words").replace('\n', " ");
     let Some(place) = info.location() else { return said };
     let file = place.file();
-    let short =
-        file.split_once("/registry/src/").and_then(|(_, rest)| rest.split_once('/')).map_or(file, |(_, rest)| rest);
+    let short = file
+        .split_once("/registry/src/")
+        .and_then(|(_, rest)| rest.split_once('/'))
+        .map_or(file, |(_, rest)| rest);
     format!("panic: {said}, at {short}:{}", place.line())
 }
 
@@ -91,7 +98,8 @@ pub fn run_apart(options: Options) -> Result<Run, RunError> {
     };
     let thread = std::thread::spawn(move || {
         IS_RUN.set(true);
-        catch_unwind(AssertUnwindSafe(|| run(options))).map_err(|_| (REACHED.get(), FIRST_PANIC.take()))
+        catch_unwind(AssertUnwindSafe(|| run(options)))
+            .map_err(|_| (REACHED.get(), FIRST_PANIC.take()))
     });
     thread.join().unwrap_or(Err((Duration::ZERO, None))).map_err(panicked)?
 }
@@ -107,7 +115,10 @@ pub fn outcome_of(options: Options, done: &Result<Run, RunError>) -> Outcome {
         Ok(run) => Outcome {
             options,
             broken: run.violations.iter().map(ToString::to_string).collect(),
-            is_empty: run.violations.iter().all(|violation| matches!(violation, Violation::Empty(_))),
+            is_empty: run
+                .violations
+                .iter()
+                .all(|violation| matches!(violation, Violation::Empty(_))),
             operations: run.history.len(),
             digest: *blake3::hash(&to_bytes(&run.history)).as_bytes(),
             simulated: run.simulated,
@@ -115,7 +126,9 @@ pub fn outcome_of(options: Options, done: &Result<Run, RunError>) -> Outcome {
         Err(error) => {
             let simulated = match error {
                 RunError::Software { at, .. } | RunError::Panicked { at, .. } => *at,
-                RunError::Setup { .. } | RunError::Stuck { .. } | RunError::Read { .. } => Duration::ZERO,
+                RunError::Setup { .. } | RunError::Stuck { .. } | RunError::Read { .. } => {
+                    Duration::ZERO
+                }
             };
             let broken = vec![error.to_string()];
             Outcome { options, broken, is_empty: false, operations: 0, digest: [0; 32], simulated }
@@ -123,7 +136,8 @@ pub fn outcome_of(options: Options, done: &Result<Run, RunError>) -> Outcome {
     }
 }
 
-/// Runs all of them, two at a time, and says what came of each, in their order. `told` hears of each as it ends.
+/// Runs all of them, two at a time, and says what came of each, in their order. `told` hears of
+/// each as it ends.
 pub fn run_all(all: &[Options], told: impl Fn(&Outcome) + Sync) -> Vec<Outcome> {
     let next = AtomicUsize::new(0);
     let done = Mutex::new(Vec::with_capacity(all.len()));
@@ -152,7 +166,8 @@ fn take(next: &AtomicUsize, all: &[Options]) -> Option<(usize, Options)> {
 pub fn differing(all: &[Options]) -> Vec<Outcome> {
     let twice: Vec<Options> = all.iter().flat_map(|options| [*options, *options]).collect();
     let outcomes = run_all(&twice, |_| ());
-    let pairs = outcomes.chunks_exact(2).filter(|pair| pair[0] != pair[1] || !pair[0].broken.is_empty());
+    let pairs =
+        outcomes.chunks_exact(2).filter(|pair| pair[0] != pair[1] || !pair[0].broken.is_empty());
     pairs
         .map(|pair| {
             let mut outcome = pair[0].clone();

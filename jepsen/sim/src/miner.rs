@@ -1,5 +1,5 @@
-//! Writes mine values, one after the other: each is larger than the one before and is asked for when that one is settled, so
-//! that whatever a master holds later has to be at least as large.
+//! Writes mine values, one after the other: each is larger than the one before and is asked for
+//! when that one is settled, so that whatever a master holds later has to be at least as large.
 
 use crate::history::{History, Op};
 use crate::machine::Master;
@@ -42,7 +42,15 @@ impl Miner {
     pub fn new(rng: ChaCha8Rng, minions: Vec<Host>, history: History) -> Self {
         let minion = Host::Minion(1);
         let request = RequestId::from_bytes([0; 16]);
-        Self { rng, history, minions, phase: Phase::Idle { until: Duration::ZERO }, value: 0, minion, request }
+        Self {
+            rng,
+            history,
+            minions,
+            phase: Phase::Idle { until: Duration::ZERO },
+            value: 0,
+            minion,
+            request,
+        }
     }
 
     /// Whether nothing is asked for.
@@ -51,7 +59,12 @@ impl Miner {
     }
 
     /// Does what is due. A value that was reported as committed is returned.
-    pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>], submitting: bool) -> Option<(Host, Mined)> {
+    pub fn poll(
+        &mut self,
+        now: Duration,
+        masters: &[Rc<Master>],
+        submitting: bool,
+    ) -> Option<(Host, Mined)> {
         match &self.phase {
             Phase::Idle { until } | Phase::Pause { until } if now < *until => {}
             Phase::Idle { .. } if !submitting => {}
@@ -64,22 +77,29 @@ impl Miner {
                 self.ask(now, masters);
             }
             Phase::Pause { .. } => self.ask(now, masters),
-            Phase::Asked { requests, master, boot, ticket, since } => match requests.answer(*ticket) {
-                Some(told) => self.hear(told, now),
-                None if masters[*master].boots.get() != *boot || now.saturating_sub(*since) > PATIENCE => {
-                    self.pause(now)
+            Phase::Asked { requests, master, boot, ticket, since } => {
+                match requests.answer(*ticket) {
+                    Some(told) => self.hear(told, now),
+                    None if masters[*master].boots.get() != *boot
+                        || now.saturating_sub(*since) > PATIENCE =>
+                    {
+                        self.pause(now)
+                    }
+                    None => {}
                 }
-                None => {}
-            },
+            }
             Phase::Running { jid } => return self.look(*jid, now, masters),
         }
         None
     }
 
     fn ask(&mut self, now: Duration, masters: &[Rc<Master>]) {
-        let living: Vec<usize> = (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
+        let living: Vec<usize> =
+            (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
         let Some(master) = living.choose(&mut self.rng).copied() else { return self.pause(now) };
-        let Some(requests) = masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests)) else {
+        let Some(requests) =
+            masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
+        else {
             return self.pause(now);
         };
         let submit = Submit {
@@ -93,19 +113,31 @@ impl Miner {
             raw_arguments: Vec::new(),
         };
         let request = self.request;
-        let ticket = requests.ask(Ask::Submit { submit: Box::new(submit), user: request.to_string(), request });
-        self.phase = Phase::Asked { requests, master, boot: masters[master].boots.get(), ticket, since: now };
+        let ticket = requests.ask(Ask::Submit {
+            submit: Box::new(submit),
+            user: request.to_string(),
+            request,
+        });
+        self.phase = Phase::Asked {
+            requests,
+            master,
+            boot: masters[master].boots.get(),
+            ticket,
+            since: now,
+        };
     }
 
     fn pause(&mut self, now: Duration) {
-        self.phase = Phase::Pause { until: now + Duration::from_millis(self.rng.random_range(20..500)) };
+        self.phase =
+            Phase::Pause { until: now + Duration::from_millis(self.rng.random_range(20..500)) };
     }
 
     fn hear(&mut self, told: Answered, now: Duration) {
         match told {
             Answered::Written(_, Some(jid)) => self.phase = Phase::Running { jid },
             Answered::Failed(failure)
-                if failure.code == ApiErrorCode::Conflict || failure.code == ApiErrorCode::Invalid =>
+                if failure.code == ApiErrorCode::Conflict
+                    || failure.code == ApiErrorCode::Invalid =>
             {
                 tracing::error!(%failure, "a mine value was refused for good");
                 self.phase = Phase::Idle { until: Duration::MAX };
@@ -125,17 +157,25 @@ impl Miner {
         for master in masters {
             let open = master.open.borrow();
             let Some((_, consensus)) = open.as_ref() else { continue };
-            let done = consensus.tables().job(&jid).ok().flatten().is_some_and(|record| record.done.is_some());
+            let done = consensus
+                .tables()
+                .job(&jid)
+                .ok()
+                .flatten()
+                .is_some_and(|record| record.done.is_some());
             if done {
                 let returns = consensus.tables().returns(&jid).unwrap_or_default();
-                let worked =
-                    |outcome: &saltern_wire::job::Outcome| outcome.kind == OutcomeKind::Finished && outcome.success;
-                settled = Some((returns.iter().any(|held| worked(&held.outcome)), consensus.revision()));
+                let worked = |outcome: &saltern_wire::job::Outcome| {
+                    outcome.kind == OutcomeKind::Finished && outcome.success
+                };
+                settled =
+                    Some((returns.iter().any(|held| worked(&held.outcome)), consensus.revision()));
                 break;
             }
         }
         let (worked, at) = settled?;
-        self.phase = Phase::Idle { until: now + Duration::from_millis(self.rng.random_range(20..400)) };
+        self.phase =
+            Phase::Idle { until: now + Duration::from_millis(self.rng.random_range(20..400)) };
         if !worked {
             return None;
         }

@@ -1,5 +1,6 @@
-//! The simulated operators: each wants one thing at a time, asks whichever master lives, and asks again under the same
-//! request id for as long as the outcome is open. In some clusters they ask two masters for the same at once, now and then.
+//! The simulated operators: each wants one thing at a time, asks whichever master lives, and asks
+//! again under the same request id for as long as the outcome is open. In some clusters they ask
+//! two masters for the same at once, now and then.
 
 use crate::history::{History, NEVER, Op, Operation, nanos};
 use crate::machine::Master;
@@ -8,10 +9,10 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 use saltern_wire::api::{ApiErrorCode, Submit};
-use saltern_wire::cast;
 use saltern_wire::batch::{Batch, BatchSize};
+use saltern_wire::cast;
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{JobId, MinionId, RequestId, LogIndex};
+use saltern_wire::{JobId, LogIndex, MinionId, RequestId};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,15 +20,16 @@ use std::time::Duration;
 /// An answer that takes longer is not waited for: longer than a proposal and its retries take.
 const PATIENCE: Duration = Duration::from_secs(25);
 
-/// How long most jobs may wait for their minions: longer than any simulation, and than a first master's clock may be wrong: once
-/// the others' clocks tell, after a downtime, the truth's time jumps by as much.
+/// How long most jobs may wait for their minions: longer than any simulation, and than a first
+/// master's clock may be wrong: once the others' clocks tell, after a downtime, the truth's time
+/// jumps by as much.
 pub const TTL_MS: u64 = 24 * 3_600_000;
 
 /// How long the others may wait: shorter than some faults take.
 const TTL_MS_SHORT: std::ops::Range<u64> = 500..3_000;
 
-/// How long a job runs that outlasts an unclaimed slot, in seconds: longer than [`TTL_MS_SHORT`] and the ten seconds for which a slot is
-/// kept beyond its time to live.
+/// How long a job runs that outlasts an unclaimed slot, in seconds: longer than [`TTL_MS_SHORT`]
+/// and the ten seconds for which a slot is kept beyond its time to live.
 const OUTLASTS_SLOT_SECONDS: f64 = 15.0;
 
 /// How often two masters are asked, where that is done.
@@ -46,12 +48,25 @@ struct Wish {
 }
 
 enum Phase {
-    Idle { until: Duration },
-    Asked { wish: Box<Wish>, requests: Rc<Requests>, master: usize, boot: u64, ticket: Ticket, since: Duration },
-    Pause { wish: Box<Wish>, until: Duration },
+    Idle {
+        until: Duration,
+    },
+    Asked {
+        wish: Box<Wish>,
+        requests: Rc<Requests>,
+        master: usize,
+        boot: u64,
+        ticket: Ticket,
+        since: Duration,
+    },
+    Pause {
+        wish: Box<Wish>,
+        until: Duration,
+    },
 }
 
-/// The same wish at another master, asked at the same time: whatever that one says has to fit what the first one says.
+/// The same wish at another master, asked at the same time: whatever that one says has to fit what
+/// the first one says.
 struct Echo {
     wish: Wish,
     requests: Rc<Requests>,
@@ -87,9 +102,23 @@ pub struct Load {
 
 impl Operator {
     /// An operator who first decides on `keys`.
-    pub fn new(number: usize, rng: ChaCha8Rng, keys: Vec<(MinionId, bool)>, load: Load, history: History) -> Self {
+    pub fn new(
+        number: usize,
+        rng: ChaCha8Rng,
+        keys: Vec<(MinionId, bool)>,
+        load: Load,
+        history: History,
+    ) -> Self {
         let phase = Phase::Idle { until: Duration::ZERO };
-        Self { name: format!("operator-{number}"), rng, phase, echoes: Vec::new(), keys, load, history }
+        Self {
+            name: format!("operator-{number}"),
+            rng,
+            phase,
+            echoes: Vec::new(),
+            keys,
+            load,
+            history,
+        }
     }
 
     /// Whether nothing is asked for, and all keys were decided on.
@@ -113,14 +142,18 @@ impl Operator {
             },
             Phase::Pause { wish, until } if now < until => Phase::Pause { wish, until },
             Phase::Pause { wish, .. } => self.ask(wish, now, masters),
-            Phase::Asked { mut wish, requests, master, boot, ticket, since } => match requests.answer(ticket) {
-                Some(told) => self.hear(wish, told, now),
-                None if masters[master].boots.get() != boot || now.saturating_sub(since) > PATIENCE => {
-                    wish.open = true;
-                    self.pause(wish, now)
+            Phase::Asked { mut wish, requests, master, boot, ticket, since } => {
+                match requests.answer(ticket) {
+                    Some(told) => self.hear(wish, told, now),
+                    None if masters[master].boots.get() != boot
+                        || now.saturating_sub(since) > PATIENCE =>
+                    {
+                        wish.open = true;
+                        self.pause(wish, now)
+                    }
+                    None => Phase::Asked { wish, requests, master, boot, ticket, since },
                 }
-                None => Phase::Asked { wish, requests, master, boot, ticket, since },
-            },
+            }
         };
     }
 
@@ -158,9 +191,11 @@ impl Operator {
         let expression = minions.iter().cloned().collect::<Vec<_>>().join(",");
         let pure = self.rng.random_bool(0.25);
         let seconds = f64::from(self.rng.random_range(0..1_500_u32)) / 1_000.0;
-        let ttl_ms = if self.rng.random_bool(0.1) { self.rng.random_range(TTL_MS_SHORT) } else { TTL_MS };
+        let ttl_ms =
+            if self.rng.random_bool(0.1) { self.rng.random_range(TTL_MS_SHORT) } else { TTL_MS };
         // Turn by turn, so each of them is short.
-        let is_batch = self.load.batches && self.rng.random_bool(if self.load.short_slots { 0.9 } else { 0.2 });
+        let is_batch = self.load.batches
+            && self.rng.random_bool(if self.load.short_slots { 0.9 } else { 0.2 });
         let batch = is_batch.then(|| {
             let size_max = if self.load.short_slots { 2 } else { 3 };
             let size = BatchSize::Minions(self.rng.random_range(1..=size_max));
@@ -171,7 +206,8 @@ impl Operator {
             (false, _) => (ttl_ms, seconds),
             (true, false) => (TTL_MS, seconds / 10.0),
             (true, true) => {
-                let seconds = if self.rng.random_bool(0.6) { OUTLASTS_SLOT_SECONDS } else { seconds };
+                let seconds =
+                    if self.rng.random_bool(0.6) { OUTLASTS_SLOT_SECONDS } else { seconds };
                 (self.rng.random_range(TTL_MS_SHORT), seconds)
             }
         };
@@ -197,9 +233,14 @@ impl Operator {
 
     /// Asks a master that lives; later, if none does.
     fn ask(&mut self, mut wish: Box<Wish>, now: Duration, masters: &[Rc<Master>]) -> Phase {
-        let living: Vec<usize> = (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
-        let Some(master) = living.choose(&mut self.rng).copied() else { return self.pause(wish, now) };
-        let Some(requests) = masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests)) else {
+        let living: Vec<usize> =
+            (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
+        let Some(master) = living.choose(&mut self.rng).copied() else {
+            return self.pause(wish, now);
+        };
+        let Some(requests) =
+            masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
+        else {
             return self.pause(wish, now);
         };
         self.ask_twice(&mut wish, master, &living, masters);
@@ -208,14 +249,22 @@ impl Operator {
         Phase::Asked { wish, requests, master, boot, ticket, since: now }
     }
 
-    /// Asks another master for the same, perhaps. What the first one refuses may be done all the same then.
-    fn ask_twice(&mut self, wish: &mut Wish, first: usize, living: &[usize], masters: &[Rc<Master>]) {
+    /// Asks another master for the same, perhaps. What the first one refuses may be done all the
+    /// same then.
+    fn ask_twice(
+        &mut self,
+        wish: &mut Wish,
+        first: usize,
+        living: &[usize],
+        masters: &[Rc<Master>],
+    ) {
         if !self.load.doubled || !self.rng.random_bool(DOUBLED) {
             return;
         }
         let others: Vec<usize> = living.iter().copied().filter(|at| *at != first).collect();
-        let other =
-            others.choose(&mut self.rng).and_then(|at| Some(Rc::clone(&masters[*at].open.borrow().as_ref()?.0)));
+        let other = others
+            .choose(&mut self.rng)
+            .and_then(|at| Some(Rc::clone(&masters[*at].open.borrow().as_ref()?.0)));
         let Some(requests) = other else { return };
         wish.open = true;
         let ticket = requests.ask(wish.ask.clone());
@@ -227,8 +276,12 @@ impl Operator {
         let ended = cast::saturating::<i64>(nanos(now));
         for Echo { wish, requests, ticket } in std::mem::take(&mut self.echoes) {
             match requests.answer(ticket) {
-                Some(Answered::Written(revision, job)) => self.write(named(wish, job), true, revision, ended),
-                Some(Answered::Token(_) | Answered::Joined(_) | Answered::Done | Answered::Failed(_)) => {}
+                Some(Answered::Written(revision, job)) => {
+                    self.write(named(wish, job), true, revision, ended)
+                }
+                Some(
+                    Answered::Token(_) | Answered::Joined(_) | Answered::Done | Answered::Failed(_),
+                ) => {}
                 // A crashed master never answers.
                 None if now.saturating_sub(wish.begun) > PATIENCE => {}
                 None => self.echoes.push(Echo { wish, requests, ticket }),
@@ -257,11 +310,16 @@ impl Operator {
                     return self.pause(wish, now);
                 }
                 // Nothing was written. One in ten gives up at that.
-                ApiErrorCode::NoQuorum | ApiErrorCode::Busy if !wish.open && self.may_give_up(&wish) => {
+                ApiErrorCode::NoQuorum | ApiErrorCode::Busy
+                    if !wish.open && self.may_give_up(&wish) =>
+                {
                     self.write(*wish, false, LogIndex(0), ended);
                 }
                 // A master that has just come back may not know the minions, or their keys, yet.
-                ApiErrorCode::NoQuorum | ApiErrorCode::Busy | ApiErrorCode::NotFound | ApiErrorCode::NoMatch => {
+                ApiErrorCode::NoQuorum
+                | ApiErrorCode::Busy
+                | ApiErrorCode::NotFound
+                | ApiErrorCode::NoMatch => {
                     return self.pause(wish, now);
                 }
                 ApiErrorCode::Invalid

@@ -1,11 +1,13 @@
-//! One run in a process of its own, so that a double panic, which aborts the process, ends only that run.
+//! One run in a process of its own, so that a double panic, which aborts the process, ends only
+//! that run.
 //!
 //! ```text
 //!   saltern-sim run --count 25      ── one process a seed ──▶ saltern-sim run --seed N --outcome
 //!   saltern-sim planted             ── one process a run  ──▶   one line of JSON, or an abort, which is a finding
 //! ```
 //!
-//! **It refuses** to count a process that was killed from outside as a finding: only an abort is the run's own doing.
+//! **It refuses** to count a process that was killed from outside as a finding: only an abort is
+//! the run's own doing.
 
 use crate::many::Outcome;
 use crate::world::Options;
@@ -57,18 +59,31 @@ fn read(options: Options, output: &Output) -> Result<Outcome> {
         return Ok(Outcome { options, broken, is_empty, operations, digest, simulated });
     }
     if output.status.signal() != Some(SIGABRT) {
-        return Err(Error::other(format!("{options}: it ended without an outcome: {}", output.status)));
+        return Err(Error::other(format!(
+            "{options}: it ended without an outcome: {}",
+            output.status
+        )));
     }
     let broken = vec![format!("the process aborted: {}", first_panic(&said))];
-    Ok(Outcome { options, broken, is_empty: false, operations: 0, digest: [0; 32], simulated: Duration::ZERO })
+    Ok(Outcome {
+        options,
+        broken,
+        is_empty: false,
+        operations: 0,
+        digest: [0; 32],
+        simulated: Duration::ZERO,
+    })
 }
 
 /// The first panic that a process told of, in one line: its place, and what it said.
 fn first_panic(said: &str) -> String {
     let mut lines = said.lines().skip_while(|line| !line.contains("panicked at"));
-    let place = lines.next().and_then(|line| line.split_once("panicked at")).map(|(_, place)| place.trim());
+    let place =
+        lines.next().and_then(|line| line.split_once("panicked at")).map(|(_, place)| place.trim());
     let words = lines.next().unwrap_or_default();
-    place.map_or("it said nothing".into(), |place| format!("panic: {words}, at {}", place.trim_end_matches(':')))
+    place.map_or("it said nothing".into(), |place| {
+        format!("panic: {words}, at {}", place.trim_end_matches(':'))
+    })
 }
 
 #[cfg(test)]
@@ -89,13 +104,15 @@ mod tests {
         let digest = [7; 32];
         let simulated = Duration::from_millis(1_234);
         let whole = Outcome { options, broken, is_empty: false, operations: 5, digest, simulated };
-        let told = of_process(&format!("cat <<'END'\n{}\nEND\nexit 1", line(&whole))).expect("an outcome");
+        let told =
+            of_process(&format!("cat <<'END'\n{}\nEND\nexit 1", line(&whole))).expect("an outcome");
         assert_eq!(told, whole);
     }
 
     #[test]
     fn an_abort_is_a_finding_and_any_other_end_is_none() {
-        let panics = "echo \"thread 'x' panicked at a/b.rs:7:9:\" >&2; echo 'no such vote' >&2; kill -ABRT $$";
+        let panics = "echo \"thread 'x' panicked at a/b.rs:7:9:\" >&2; echo 'no such vote' >&2; \
+                      kill -ABRT $$";
         let aborted = of_process(panics).expect("an outcome");
         assert_eq!(aborted.broken, ["the process aborted: panic: no such vote, at a/b.rs:7:9"]);
         for other in ["kill -KILL $$", "exit 0", "exit 2", "echo nonsense"] {

@@ -1,7 +1,8 @@
 //! Operators who push files at the same time, and what must hold of their revisions (P12).
 //!
-//! A push reads the list of numbers in the current revision at any master, and makes a revision with its own number appended. So
-//! the last list tells every push that won, in order. The list stands in the tree twice: half a tree would show two that differ.
+//! A push reads the list of numbers in the current revision at any master, and makes a revision
+//! with its own number appended. So the last list tells every push that won, in order. The list
+//! stands in the tree twice: half a tree would show two that differ.
 
 use crate::check::Violation;
 use crate::history::{History, Op};
@@ -47,10 +48,15 @@ impl Told {
     /// What is wrong with the `list` that `master` has in the end.
     pub fn judge(&self, master: &str, list: &[u64]) -> Vec<Violation> {
         let lost = self.acknowledged.iter().filter(|number| !list.contains(number));
-        let lost = lost.map(|number| Violation::Lost { what: format!("push {number}"), master: master.into() });
+        let lost = lost.map(|number| Violation::Lost {
+            what: format!("push {number}"),
+            master: master.into(),
+        });
         let made = self.refused.iter().filter(|number| list.contains(number));
-        lost.chain(made.map(|number| Violation::Files(format!("{master} has push {number}, which was refused"))))
-            .collect()
+        lost.chain(made.map(|number| {
+            Violation::Files(format!("{master} has push {number}, which was refused"))
+        }))
+        .collect()
     }
 }
 
@@ -88,7 +94,8 @@ impl Pusher {
         }
         if pushing && now >= self.next_at && self.open.len() < PUSHES_MAX {
             // Every third one has a rival in the next step.
-            let pause = if self.rng.random_ratio(1, 3) { 0 } else { self.rng.random_range(50..600) };
+            let pause =
+                if self.rng.random_ratio(1, 3) { 0 } else { self.rng.random_range(50..600) };
             self.next_at = now + Duration::from_millis(pause);
             self.begin(masters);
         }
@@ -97,7 +104,9 @@ impl Pusher {
 
     /// Whether every push has ended, and every master holds every usable revision.
     pub fn is_settled(&self, masters: &[Rc<Master>]) -> bool {
-        let has_all = |master: &Rc<Master>| usable(master).is_subset(&held(master)) && master.files.verify().is_ok();
+        let has_all = |master: &Rc<Master>| {
+            usable(master).is_subset(&held(master)) && master.files.verify().is_ok()
+        };
         self.open.is_empty() && masters.iter().all(has_all)
     }
 
@@ -107,7 +116,9 @@ impl Pusher {
             let name = master.host.name();
             let read = |commit| crate::list::read(master.files.clone(), commit);
             let unreadable = usable(master).into_iter().filter_map(|commit| read(commit).err());
-            self.found.extend(unreadable.map(|error| Violation::Files(format!("{name}, at the end: {error}"))));
+            self.found.extend(
+                unreadable.map(|error| Violation::Files(format!("{name}, at the end: {error}"))),
+            );
             let list = current(master).and_then(|commit| read(commit).ok()).unwrap_or_default();
             self.found.extend(self.told.judge(&name, &list));
         }
@@ -144,20 +155,33 @@ impl Pusher {
         self.history.note(push.master.host.name(), op, 0, now);
     }
 
-    /// At the first moment at which any master calls a revision current, the disks of a majority have it.
+    /// At the first moment at which any master calls a revision current, the disks of a majority
+    /// have it.
     fn count_copies(&mut self, now: Duration, masters: &[Rc<Master>]) {
         for master in masters.iter().filter(|master| master.lost_files.take()) {
             self.emptied.insert(master.host, now);
         }
         for master in masters {
-            let Some(commit) = current(master).filter(|commit| self.seen.insert(*commit)) else { continue };
-            let needed = majority(consensus(master).map_or(0, |consensus| consensus.group().leader_state().voters.len()));
-            let was_emptied =
-                |other: &Master| self.emptied.get(&other.host).is_some_and(|at| now < *at + CONFIRMATION_COUNTS);
-            let copies = masters.iter().filter(|other| held(other).contains(&commit) || was_emptied(other)).count();
+            let Some(commit) = current(master).filter(|commit| self.seen.insert(*commit)) else {
+                continue;
+            };
+            let needed = majority(
+                consensus(master)
+                    .map_or(0, |consensus| consensus.group().leader_state().voters.len()),
+            );
+            let was_emptied = |other: &Master| {
+                self.emptied.get(&other.host).is_some_and(|at| now < *at + CONFIRMATION_COUNTS)
+            };
+            let copies = masters
+                .iter()
+                .filter(|other| held(other).contains(&commit) || was_emptied(other))
+                .count();
             if copies < needed {
-                let cause =
-                    format!("{} is current on {} with {copies} of {needed} copies", commit.short(), master.host);
+                let cause = format!(
+                    "{} is current on {} with {copies} of {needed} copies",
+                    commit.short(),
+                    master.host
+                );
                 self.found.insert(Violation::Files(cause));
             }
         }
@@ -178,7 +202,9 @@ fn current(master: &Master) -> Option<ObjectId> {
 }
 
 fn usable(master: &Master) -> BTreeSet<ObjectId> {
-    consensus(master).map(|consensus| consensus.tables().usable(TreeKind::Files)).unwrap_or_default()
+    consensus(master)
+        .map(|consensus| consensus.tables().usable(TreeKind::Files))
+        .unwrap_or_default()
 }
 
 fn held(master: &Master) -> BTreeSet<ObjectId> {

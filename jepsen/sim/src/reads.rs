@@ -12,8 +12,14 @@ use std::time::Duration;
 /// Jobs that are read: far more than a run submits.
 const JOBS_MAX: usize = 100_000;
 
-/// Writes down every job, every key and a digest of every row of `state`, which the master `name` holds.
-pub fn read_all(state: &Tables, name: &str, at: Duration, history: &History) -> Result<(), StoreError> {
+/// Writes down every job, every key and a digest of every row of `state`, which the master `name`
+/// holds.
+pub fn read_all(
+    state: &Tables,
+    name: &str,
+    at: Duration,
+    history: &History,
+) -> Result<(), StoreError> {
     let revision = state.revision().0;
     for summary in state.jobs(None, JOBS_MAX, false)?.into_iter().rev() {
         let jid = summary.jid.to_string();
@@ -21,7 +27,8 @@ pub fn read_all(state: &Tables, name: &str, at: Duration, history: &History) -> 
             history.note(name, Op::ReadJob { jid, job }, revision, at);
         }
     }
-    let keys = state.keys().into_iter().map(|key| (key.minion.to_string(), word(&key.state))).collect();
+    let keys =
+        state.keys().into_iter().map(|key| (key.minion.to_string(), word(&key.state))).collect();
     history.note(name, Op::ReadKeys { keys }, revision, at);
     let digest = hex::encode(state.digest()?);
     history.note(name, Op::ReadDigest { digest }, revision, at);
@@ -40,14 +47,24 @@ fn word(value: &impl serde::Serialize) -> String {
 /// A job as this master holds it.
 fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, StoreError> {
     let Some(record) = state.job(&summary.jid)? else { return Ok(None) };
-    let name = |ordinal: u32| state.name_of(Ordinal(ordinal)).map_or(ordinal.to_string(), |id| id.to_string());
-    let progress =
-        state.progress(&summary.jid)?.into_iter().map(|(_, minion, progress)| (minion.to_string(), word(&progress)));
+    let name = |ordinal: u32| {
+        state.name_of(Ordinal(ordinal)).map_or(ordinal.to_string(), |id| id.to_string())
+    };
+    let progress = state
+        .progress(&summary.jid)?
+        .into_iter()
+        .map(|(_, minion, progress)| (minion.to_string(), word(&progress)));
     let mut returns = BTreeMap::new();
     let mut conflicts = 0;
     for held in state.returns(&summary.jid)? {
         let outcome = &held.outcome;
-        let text = format!("{} {} {} {}", word(&outcome.kind), outcome.success, outcome.retcode, outcome.value);
+        let text = format!(
+            "{} {} {} {}",
+            word(&outcome.kind),
+            outcome.success,
+            outcome.retcode,
+            outcome.value
+        );
         conflicts += state.conflicts_of(&summary.jid, held.ordinal)?;
         returns.insert(held.minion.to_string(), text);
     }
@@ -55,7 +72,8 @@ fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, Sto
         request: record.job.user.clone(),
         pure: catalog::find(&record.job.function)
             .is_none_or(|entry| entry.has(Flag::Pure) || entry.runner == Runner::Agent),
-        may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.policy.slot_timeout_ms) < TTL_MS,
+        may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.policy.slot_timeout_ms)
+            < TTL_MS,
         batch_size: record.batch.map(|batch| batch.policy.size.of(record.expected.len())),
         paused: record.batch.is_some_and(|batch| batch.status.paused),
         expected: record.expected.iter().map(name).collect(),

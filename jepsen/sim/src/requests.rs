@@ -1,19 +1,22 @@
-//! The request queue of one simulated master, for the operators, who stand outside the simulated network.
+//! The request queue of one simulated master, for the operators, who stand outside the simulated
+//! network.
 //!
 //! ```text
 //!   operator ──── Ask ────▶ Requests ──▶ a task on the master's machine ──▶ the same calls that its API makes
 //!            ◀─ Answered ──              gone with the machine when it crashes: then no answer comes
 //! ```
 
+use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::RejoinRequest;
-use saltern_consensus::handle::{ProposeError, ProposeRequest, Consensus};
 use saltern_members::bootstrap::grant::{create_token, examine_join, examine_rejoin, issue};
 use saltern_members::bootstrap::token;
 use saltern_node::Node;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::api::member::MemberRequest;
-use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Submit};
-use saltern_wire::{JobId, MasterId, MinionId, RequestId, LogIndex};
+use saltern_wire::api::{
+    ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Submit,
+};
+use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -163,14 +166,17 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
     match ask {
         Ask::Token { request } => {
             let wanted = JoinTokenRequest { ttl_ms: TOKEN_TTL_MS, uses: 1 };
-            let (view, _) = create_token(&node.consensus, None, &node.credentials, &wanted, request).await?;
-            let token = token::read(&view.token)
-                .map_err(|error| ApiError::new(ApiErrorCode::Internal, format!("its own token: {error}")))?;
+            let (view, _) =
+                create_token(&node.consensus, None, &node.credentials, &wanted, request).await?;
+            let token = token::read(&view.token).map_err(|error| {
+                ApiError::new(ApiErrorCode::Internal, format!("its own token: {error}"))
+            })?;
             Ok(Answered::Token(token.secret))
         }
         Ask::Join { join, request } => {
             let applicant = examine_join(&node.consensus, &join).await?;
-            let (grant, _) = issue(&node.consensus, &node.credentials, &applicant, Some(request)).await?;
+            let (grant, _) =
+                issue(&node.consensus, &node.credentials, &applicant, Some(request)).await?;
             Ok(Answered::Joined(Box::new(grant)))
         }
         Ask::Rejoin { gone, rejoin } => {
@@ -182,14 +188,22 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
             node.change_members(&change, request).await?;
             Ok(Answered::Done)
         }
-        Ask::Append { number } => Ok(Answered::Written(crate::list::append(&node.files, number).await?, None)),
-        Ask::Publish { number } => Ok(Answered::Written(crate::runs::publish(&node.files, number).await?, None)),
+        Ask::Append { number } => {
+            Ok(Answered::Written(crate::list::append(&node.files, number).await?, None))
+        }
+        Ask::Publish { number } => {
+            Ok(Answered::Written(crate::runs::publish(&node.files, number).await?, None))
+        }
         Ask::HandOver => {
             node.hand_over().await?;
             Ok(Answered::Done)
         }
-        Ask::AcceptKey { minion, request } => decide_key(&node.consensus, minion, request, true).await,
-        Ask::RejectKey { minion, request } => decide_key(&node.consensus, minion, request, false).await,
+        Ask::AcceptKey { minion, request } => {
+            decide_key(&node.consensus, minion, request, true).await
+        }
+        Ask::RejectKey { minion, request } => {
+            decide_key(&node.consensus, minion, request, false).await
+        }
         Ask::Submit { submit, user, request } => {
             let (submitted, revision) = node.jobs.submit(*submit, &user, request).await?;
             Ok(Answered::Written(revision, Some(submitted.jid)))
@@ -197,13 +211,19 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
     }
 }
 
-async fn decide_key(consensus: &Consensus, minion: MinionId, request: RequestId, accept: bool) -> Result<Answered, ApiError> {
+async fn decide_key(
+    consensus: &Consensus,
+    minion: MinionId,
+    request: RequestId,
+    accept: bool,
+) -> Result<Answered, ApiError> {
     let Some(key) = consensus.tables().key(&minion) else {
         return Err(ApiError::new(ApiErrorCode::NotFound, format!("{minion} has shown no key")));
     };
     let keys = vec![(minion, key.fingerprint())];
     let by = "operator".to_owned();
-    let command = if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
+    let command =
+        if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
     let write = ProposeRequest::control(Command::Key(command)).with_id(request);
     let committed = consensus.propose(write).await.map_err(proposed)?;
     match committed.applied {

@@ -1,4 +1,5 @@
-//! The seeds that found something once (`jepsen/seeds.txt`): read by every run of the tests, and extended by a run that finds another.
+//! The seeds that found something once (`jepsen/seeds.txt`): read by every run of the tests, and
+//! extended by a run that finds another.
 //!
 //! **Invariant.** A run is kept once, on a line of its own that nothing else is written into.
 
@@ -27,13 +28,16 @@ fn read(text: &str) -> Vec<Options> {
     kept.collect()
 }
 
-/// Keeps a run that broke something in the file at `path`, for ever. False if it is there, broke nothing, or was broken on purpose.
+/// Keeps a run that broke something in the file at `path`, for ever. False if it is there, broke
+/// nothing, or was broken on purpose.
 ///
 /// # Errors
 ///
 /// If the file cannot be read or written.
 pub fn keep(path: &Path, outcome: &Outcome) -> Result<bool> {
-    let Some(what) = outcome.broken.first().filter(|_| outcome.options.planted.is_none()) else { return Ok(false) };
+    let Some(what) = outcome.broken.first().filter(|_| outcome.options.planted.is_none()) else {
+        return Ok(false);
+    };
     let text = std::fs::read_to_string(path)?;
     if read(&text).contains(&outcome.options) {
         return Ok(false);
@@ -56,7 +60,14 @@ mod tests {
 
     fn outcome(options: Options, broken: &[&str]) -> Outcome {
         let broken = broken.iter().map(|broken| (*broken).to_owned()).collect();
-        Outcome { options, broken, is_empty: false, operations: 1, digest: [0; 32], simulated: Duration::ZERO }
+        Outcome {
+            options,
+            broken,
+            is_empty: false,
+            operations: 1,
+            digest: [0; 32],
+            simulated: Duration::ZERO,
+        }
     }
 
     #[test]
@@ -68,7 +79,10 @@ mod tests {
         let broken = outcome(found, &["m1 is\nbroken # twice", "more"]);
         assert!(keep(&path, &broken).expect("kept"));
         assert!(!keep(&path, &broken).expect("read"), "it is there");
-        assert!(!keep(&path, &outcome(Options::new(Nemesis::Wide, 78), &[])).expect("read"), "nothing is broken");
+        assert!(
+            !keep(&path, &outcome(Options::new(Nemesis::Wide, 78), &[])).expect("read"),
+            "nothing is broken"
+        );
         let planted = Options { planted: Some(Planted::ReusedNodeId), ..found };
         assert!(!keep(&path, &outcome(planted, &["broken"])).expect("read"), "on purpose");
         let text = std::fs::read_to_string(&path).expect("read");

@@ -1,11 +1,13 @@
 //! Connections of a simulated machine on turmoil's TCP, and whole messages on them.
 //!
-//! **Invariants.** One message is one segment, so that a cancelled send leaves nothing half done, and a cancelled receive
-//! loses nothing. All connections of a boot are known in the order in which they were made.
+//! **Invariants.** One message is one segment, so that a cancelled send leaves nothing half done,
+//! and a cancelled receive loses nothing. All connections of a boot are known in the order in which
+//! they were made.
 //!
-//! **Caveats.** turmoil drops what a partition meets and never sends it again: a connection that lost one segment is
-//! silent for ever, like a half-open one. Writers give up after [`SEND_TIMEOUT`], as TCP_USER_TIMEOUT does; readers have to
-//! notice silence themselves. A caller that dials a dead host hears nothing until [`CONNECT_TIMEOUT`].
+//! **Caveats.** turmoil drops what a partition meets and never sends it again: a connection that
+//! lost one segment is silent for ever, like a half-open one. Writers give up after
+//! [`SEND_TIMEOUT`], as TCP_USER_TIMEOUT does; readers have to notice silence themselves. A caller
+//! that dials a dead host hears nothing until [`CONNECT_TIMEOUT`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -38,8 +40,9 @@ const HEADER_BYTES: usize = 4;
 
 /// Every open connection of one boot of one machine, in the order in which they were made.
 ///
-/// A process that is killed has its connections closed by the kernel. turmoil closes them as their tasks are dropped, and
-/// tokio drops tasks in an order that depends on how many the whole process has started: that must not decide anything.
+/// A process that is killed has its connections closed by the kernel. turmoil closes them as their
+/// tasks are dropped, and tokio drops tasks in an order that depends on how many the whole process
+/// has started: that must not decide anything.
 #[derive(Clone, Default)]
 pub struct Connections(Arc<Mutex<Open>>);
 
@@ -51,16 +54,21 @@ struct Open {
 }
 
 impl Connections {
-    /// Closes all of them, the oldest first. Call it from the machine's software, and crash the machine after this step.
+    /// Closes all of them, the oldest first. Call it from the machine's software, and crash the
+    /// machine after this step.
     pub fn close_all(&self) {
         let mut open = self.0.lock();
         open.over = true;
-        open.sockets.drain(..).filter_map(|socket| socket.upgrade()).for_each(|socket| socket.close());
+        open.sockets
+            .drain(..)
+            .filter_map(|socket| socket.upgrade())
+            .for_each(|socket| socket.close());
     }
 
     fn add(&self, stream: TcpStream) -> Arc<Socket> {
         let (read, write) = stream.into_split();
-        let socket = Arc::new(Socket { read: Mutex::new(Some(read)), write: Mutex::new(Some(write)) });
+        let socket =
+            Arc::new(Socket { read: Mutex::new(Some(read)), write: Mutex::new(Some(write)) });
         let mut open = self.0.lock();
         if open.over {
             socket.close();
@@ -99,15 +107,21 @@ pub(super) fn timed_out(peer: &str, after: Duration) -> TransportError {
     TransportError::TimedOut { peer: peer.into(), after_ms: cast::millis(after) }
 }
 
-/// Opens a connection. turmoil refuses at once where a partition eats the first packet; a real dialler hears nothing then
-/// and tries again until it gives up, and so does this.
-pub(super) async fn connect(connections: &Connections, address: &Address) -> Result<Arc<Socket>, TransportError> {
+/// Opens a connection. turmoil refuses at once where a partition eats the first packet; a real
+/// dialler hears nothing then and tries again until it gives up, and so does this.
+pub(super) async fn connect(
+    connections: &Connections,
+    address: &Address,
+) -> Result<Arc<Socket>, TransportError> {
     let target = (address.host(), address.port());
     let dial = async {
         loop {
             let before = turmoil::sim_elapsed();
             match TcpStream::connect(target).await {
-                Err(error) if error.kind() == ErrorKind::ConnectionRefused && turmoil::sim_elapsed() == before => {
+                Err(error)
+                    if error.kind() == ErrorKind::ConnectionRefused
+                        && turmoil::sim_elapsed() == before =>
+                {
                     tokio::time::sleep(SYN_RETRY).await;
                 }
                 outcome => return outcome,
@@ -132,9 +146,18 @@ pub(super) async fn bind_port(bind: &Address) -> Result<TcpListener, TransportEr
 }
 
 /// Both halves of a connection, as messages of at most `bytes_max`.
-pub(super) fn halves(socket: &Arc<Socket>, peer: &str, bytes_max: usize) -> (MessageWriter, MessageReader) {
+pub(super) fn halves(
+    socket: &Arc<Socket>,
+    peer: &str,
+    bytes_max: usize,
+) -> (MessageWriter, MessageReader) {
     let writer = MessageWriter { socket: Arc::clone(socket), peer: peer.into(), bytes_max };
-    let reader = MessageReader { socket: Arc::clone(socket), peer: peer.into(), bytes_max, buffer: BytesMut::new() };
+    let reader = MessageReader {
+        socket: Arc::clone(socket),
+        peer: peer.into(),
+        bytes_max,
+        buffer: BytesMut::new(),
+    };
     (writer, reader)
 }
 
@@ -154,7 +177,10 @@ impl MessageWriter {
         });
         match written.await? {
             len if len == segment.len() => Ok(()),
-            len => Err(Error::new(ErrorKind::WriteZero, format!("{len} of {} bytes were taken", segment.len()))),
+            len => Err(Error::new(
+                ErrorKind::WriteZero,
+                format!("{len} of {} bytes were taken", segment.len()),
+            )),
         }
     }
 }
@@ -169,7 +195,8 @@ impl Drop for MessageWriter {
 impl LinkSender for MessageWriter {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         if message.len() > self.bytes_max {
-            let cause = format!("a message of {} bytes, the limit is {}", message.len(), self.bytes_max);
+            let cause =
+                format!("a message of {} bytes, the limit is {}", message.len(), self.bytes_max);
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });
         }
         let mut segment = BytesMut::with_capacity(HEADER_BYTES + message.len());

@@ -1,7 +1,8 @@
-//! A thief who copies masters' disks now and then, always fewer than the signing threshold of the CA's key.
+//! A thief who copies masters' disks now and then, always fewer than the signing threshold of the
+//! CA's key.
 //!
-//! Meanwhile masters join, leave and rejoin under other ids, and each time the key is shared out anew. No combination of the copied
-//! disks, of current or former masters, may reconstruct the key.
+//! Meanwhile masters join, leave and rejoin under other ids, and each time the key is shared out
+//! anew. No combination of the copied disks, of current or former masters, may reconstruct the key.
 //!
 //! **Invariant.** It only reads: with or without it, a run is the same.
 
@@ -13,7 +14,8 @@ use saltern_wire::crypto::threshold::{Custody, Share};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Steps of the simulation between two thefts. A prime, so that it gets the disks at ever other moments.
+/// Steps of the simulation between two thefts. A prime, so that it gets the disks at ever other
+/// moments.
 const STEAL_EVERY: u64 = 97;
 
 /// Shares that it has, by the sharing that they come from.
@@ -38,8 +40,14 @@ impl Thief {
         let Custody { holders, sharing, .. } = custody;
         let under_way = sharing.map(|sharing| (sharing.number, sharing.threshold));
         let disk = Keyring::load_shares(&master.disk, &master.config.data_dir).ok()?;
-        for (number, threshold) in [Some((holders.number, holders.threshold)), under_way].into_iter().flatten() {
-            let Some(share) = disk.candidate(number).and_then(|bytes| Share::from_bytes(&bytes).ok()) else { continue };
+        for (number, threshold) in
+            [Some((holders.number, holders.threshold)), under_way].into_iter().flatten()
+        {
+            let Some(share) =
+                disk.candidate(number).and_then(|bytes| Share::from_bytes(&bytes).ok())
+            else {
+                continue;
+            };
             let id = master.id.get();
             let held = self.stolen.entry(number).or_default();
             if held.contains_key(&id) || held.len() + 1 >= usize::from(threshold) {
@@ -50,7 +58,8 @@ impl Thief {
                 self.stolen.values().flatten().map(|(id, share)| (*id, share.clone())).collect();
             let pairs = others.iter().filter(|(other, _)| *other != id);
             let pairs = pairs.map(|other| vec![(id, share.clone()), other.clone()]);
-            let of_one_sharing: Vec<_> = self.stolen[&number].iter().map(|(id, share)| (*id, share.clone())).collect();
+            let of_one_sharing: Vec<_> =
+                self.stolen[&number].iter().map(|(id, share)| (*id, share.clone())).collect();
             let tries = pairs.chain([vec![(id, share.clone())], of_one_sharing]);
             for shares in tries {
                 if Share::combine(&shares).public_key() == key {

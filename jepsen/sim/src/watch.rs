@@ -1,4 +1,5 @@
-//! What has to hold at any moment: looked at after every step of the simulation, from outside of the machines.
+//! What has to hold at any moment: looked at after every step of the simulation, from outside of
+//! the machines.
 //!
 //! | promise | what is looked for |
 //! |---|---|
@@ -20,14 +21,16 @@ use crate::thief::Thief;
 use roaring::RoaringBitmap;
 use saltern_consensus::handle::Consensus;
 use saltern_wire::session::KeyStatus;
-use saltern_wire::{JobId, MinionId, LogIndex};
+use saltern_wire::{JobId, LogIndex, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Places of the log whose hashes are remembered: masters that lag further behind are looked at when they have caught up.
+/// Places of the log whose hashes are remembered: masters that lag further behind are looked at
+/// when they have caught up.
 const HASHES_MAX: usize = 20_000;
 
-/// The minion whose key is rejected is asked where it is attached once in so many steps: it has much to say.
+/// The minion whose key is rejected is asked where it is attached once in so many steps: it has
+/// much to say.
 const STRANGER_EVERY: u64 = 5;
 
 /// A mine value that was reported as committed.
@@ -74,8 +77,8 @@ impl Watch {
         }
     }
 
-    /// Compares what minions started with what masters have applied. `calm`: no master went down recently, so every master that may
-    /// have applied a job can be asked.
+    /// Compares what minions started with what masters have applied. `calm`: no master went down
+    /// recently, so every master that may have applied a job can be asked.
     pub fn look_at_starts(&mut self, history: &History, masters: &[Rc<Master>], calm: bool) {
         let lines = history.since(self.lines);
         self.lines += lines.len();
@@ -84,7 +87,9 @@ impl Watch {
             let Ok(id) = jid.parse::<JobId>() else { continue };
             let applied = masters.iter().any(|master| {
                 let open = master.open.borrow();
-                open.as_ref().is_none_or(|(_, consensus)| consensus.tables().job(&id).is_ok_and(|job| job.is_some()))
+                open.as_ref().is_none_or(|(_, consensus)| {
+                    consensus.tables().job(&id).is_ok_and(|job| job.is_some())
+                })
             });
             if !applied {
                 self.found.insert(Violation::StartedEarly { minion: line.process, jid });
@@ -113,8 +118,9 @@ impl Watch {
         let host = master.host;
         let name = master.host.name();
         self.look_at_leader(consensus, &name);
-        // A master that leads was elected since its start, so it has heard a majority. Do not ask for its last contact: that is an
-        // instant of the simulated clock, and out here the real one runs, which would make the run depend on the machine's speed.
+        // A master that leads was elected since its start, so it has heard a majority. Do not ask
+        // for its last contact: that is an instant of the simulated clock, and out here the real
+        // one runs, which would make the run depend on the machine's speed.
         let heard = consensus.group().leading().is_self || consensus.quorum().fresh;
         if self.contact.get(&host) != Some(&master.boots.get()) && heard {
             self.contact.insert(host, master.boots.get());
@@ -124,7 +130,9 @@ impl Watch {
         }
         self.look_at_level(master, consensus);
         let (index, hash) = consensus.tables().chained();
-        let Some(hash) = hash.filter(|_| self.seen.insert(host, index) != Some(index)) else { return };
+        let Some(hash) = hash.filter(|_| self.seen.insert(host, index) != Some(index)) else {
+            return;
+        };
         match self.hashes.get(&index) {
             Some((known, by)) if *known != hash => {
                 let masters = BTreeSet::from([by.clone(), name.clone()]);
@@ -151,8 +159,8 @@ impl Watch {
         }
     }
 
-    /// The level rises when every voter knows the next one. A learner that was away then has to be upgraded, and may vote later:
-    /// a master counts as what it was when the level came to it.
+    /// The level rises when every voter knows the next one. A learner that was away then has to be
+    /// upgraded, and may vote later: a master counts as what it was when the level came to it.
     fn look_at_level(&mut self, master: &Master, consensus: &Consensus) {
         let knows = master.level.get();
         let stands = consensus.tables().level();
@@ -164,20 +172,23 @@ impl Watch {
         }
     }
 
-    /// A master that has heard no majority since its start cannot know which keys were revoked: it lets no minion in.
+    /// A master that has heard no majority since its start cannot know which keys were revoked: it
+    /// lets no minion in.
     fn look_at_sessions(&mut self, master: &Master) {
         let sessions = master.sessions.borrow();
         let Some(roster) = sessions.as_ref().map(|sessions| sessions.roster()) else { return };
         if roster.counts().accepted == 0 {
             return;
         }
-        let minion = roster.list().first().map_or(String::new(), |session| session.minion.to_string());
+        let minion =
+            roster.list().first().map_or(String::new(), |session| session.minion.to_string());
         let cause = "that has heard no majority since its start".to_owned();
         self.found.insert(Violation::Attached { minion, master: master.host.name(), cause });
     }
 
-    /// Raft's votes here are pairs of a term and a master, of which the larger wins: a term may have two leaders, one after the
-    /// other. What must hold is that a majority's newest leader lacks nothing.
+    /// Raft's votes here are pairs of a term and a master, of which the larger wins: a term may
+    /// have two leaders, one after the other. What must hold is that a majority's newest leader
+    /// lacks nothing.
     fn look_at_leader(&mut self, consensus: &Consensus, name: &str) {
         let group = consensus.group();
         let applied = consensus.tables().applied_index();
@@ -203,7 +214,8 @@ impl Watch {
 
     fn look_at_minion(&mut self, minion: &Minion) {
         let status = minion.agent.borrow().as_ref().map(|agent| agent.status());
-        let accepted = status.filter(|status| matches!(status.standing, Some(KeyStatus::Accepted { .. })));
+        let accepted =
+            status.filter(|status| matches!(status.standing, Some(KeyStatus::Accepted { .. })));
         if let Some(attached) = accepted.and_then(|status| status.attached) {
             let minion = minion.host.name();
             let cause = "its key is rejected".to_owned();

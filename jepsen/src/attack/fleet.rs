@@ -29,8 +29,8 @@ pub struct Jobs {
     pub completed: u64,
     /// What was wrong with the others; the first few.
     pub faults: Vec<String>,
-    /// Times that a job was refused by name and asked for again: attackers, masters and minions share the processors here,
-    /// and a leader that gets none loses its lease.
+    /// Times that a job was refused by name and asked for again: attackers, masters and minions
+    /// share the processors here, and a leader that gets none loses its lease.
     pub refused: u64,
     /// The slowest, from asking to the last return.
     pub slowest_ms: u64,
@@ -53,9 +53,11 @@ pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationTo
                 jobs.completed += 1;
                 jobs.slowest_ms = jobs.slowest_ms.max(took_ms);
             }
-            (Ok(view), _) => {
-                jobs.fault(format!("{} returns of {minions}, missing {:?}", view.returns.len(), view.missing))
-            }
+            (Ok(view), _) => jobs.fault(format!(
+                "{} returns of {minions}, missing {:?}",
+                view.returns.len(),
+                view.missing
+            )),
             (Err(error), _) => jobs.fault(error.to_string()),
         }
         tokio::select! {
@@ -66,8 +68,13 @@ pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationTo
     jobs
 }
 
-/// Asks until the job is taken, as an operator does who is told to try again, and waits for its returns.
-async fn persist(client: &mut Client, job: &Submit, refused: &mut u64) -> Result<JobView, ClientError> {
+/// Asks until the job is taken, as an operator does who is told to try again, and waits for its
+/// returns.
+async fn persist(
+    client: &mut Client,
+    job: &Submit,
+    refused: &mut u64,
+) -> Result<JobView, ClientError> {
     let mut tries = JOB_WITHIN.as_millis() / JOB_PAUSE.as_millis();
     loop {
         match jobs::submit(client, job).await {
@@ -109,7 +116,9 @@ pub async fn sessions(world: &World) -> anyhow::Result<Sessions> {
     let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
     let minions = list.minions.into_iter().filter(|view| view.id.as_str().starts_with("minion-"));
     let standing = minions.filter(|view| view.presence == Presence::Connected);
-    Ok(standing.filter_map(|view| Some((view.id.as_str().to_owned(), (view.master?, view.since?)))).collect())
+    Ok(standing
+        .filter_map(|view| Some((view.id.as_str().to_owned(), (view.master?, view.since?))))
+        .collect())
 }
 
 /// A master's memory in the course of a run, in KiB.
@@ -126,5 +135,7 @@ pub struct Memory {
 /// The memory of each master now, in KiB; 0 for one that is gone.
 pub fn memory(world: &World) -> Vec<u64> {
     let masters = world.cluster.fleet.masters.iter();
-    masters.map(|master| master.process.as_ref().and_then(|process| process.memory_kib()).unwrap_or(0)).collect()
+    masters
+        .map(|master| master.process.as_ref().and_then(|process| process.memory_kib()).unwrap_or(0))
+        .collect()
 }

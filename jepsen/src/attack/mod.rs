@@ -1,4 +1,5 @@
-//! The attack list: everything that an attacker with a socket can do to a running cluster, while its fleet works.
+//! The attack list: everything that an attacker with a socket can do to a running cluster, while
+//! its fleet works.
 //!
 //! ```text
 //!   strangers   4505 and 4506, without any secret        rogues      with keys of their own, or as a minion gone bad
@@ -7,10 +8,11 @@
 //!   cost        in a run of its own: the most expensive inputs, through every route and call that takes one
 //! ```
 //!
-//! Each attack goes on from its own tasks for the whole run, from some ten thousand addresses, against every master.
-//! **It holds** if no attacker gets what it has no right to, no process ends,
-//! no master grows by more than 64 MiB, every job completes, every session of the fleet
-//! stands from beginning to end, every attack struck, and the masters closed in time the connections that they have to close.
+//! Each attack goes on from its own tasks for the whole run, from some ten thousand addresses,
+//! against every master. **It holds** if no attacker gets what it has no right to, no process ends,
+//! no master grows by more than 64 MiB, every job completes, every session of the fleet stands from
+//! beginning to end, every attack struck, and the masters closed in time the connections that they
+//! have to close.
 
 pub mod cost;
 pub mod fleet;
@@ -42,8 +44,8 @@ pub const MASTER_DATA_BYTES_MAX: u64 = 640 << 20;
 /// Tasks of each attack that waits for the master; those that strike quickly have fewer.
 const WORKERS: u64 = 12;
 
-/// Pause of a task between two strikes: some hundred a second of all kinds together, which leaves the fleet its share of a
-/// small machine. Refusal by the connection limiter has tests of its own.
+/// Pause of a task between two strikes: some hundred a second of all kinds together, which leaves
+/// the fleet its share of a small machine. Refusal by the connection limiter has tests of its own.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Pause between two looks at the masters' memory.
@@ -62,28 +64,47 @@ pub struct Options {
 
 /// Brings a cluster of three masters up, attacks it, and tells what came of it.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
-    anyhow::ensure!(options.minions >= 2, "an operator of one minion attacks another one: give --minions 2 or more");
+    anyhow::ensure!(
+        options.minions >= 2,
+        "an operator of one minion attacks another one: give --minions 2 or more"
+    );
     saltern_pubsub::zmq::raise_descriptor_limit()?;
-    // Left to choose, masters on a busy machine restart with a slower timing, which would count as sessions that did not stand.
+    // Left to choose, masters on a busy machine restart with a slower timing, which would count as
+    // sessions that did not stand.
     let master_extra = "profile: geo\n".into();
     let master_data_bytes_max = Some(MASTER_DATA_BYTES_MAX);
-    let wish = Wish { masters: 3, minions: options.minions, master_extra, master_data_bytes_max, ..Wish::default() };
+    let wish = Wish {
+        masters: 3,
+        minions: options.minions,
+        master_extra,
+        master_data_bytes_max,
+        ..Wish::default()
+    };
     let mut world = World::of(wish).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let testbed = Arc::new(Testbed::new(&world.cluster.fleet, ca));
     let rogues = Arc::new(enrolled(&mut world, &testbed, options.seed).await?);
     let speaker = Arc::new(Speaker::new(&testbed)?);
-    let rights = rights::attack(&world, &testbed, &speaker, &rogues, Dice::new(options.seed, 1)).await;
-    let rights = rights.with_context(|| world.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into()))?;
+    let rights =
+        rights::attack(&world, &testbed, &speaker, &rogues, Dice::new(options.seed, 1)).await;
+    let rights = rights.with_context(|| {
+        world.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into())
+    })?;
 
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
     let working = tokio::spawn(fleet::work(clients, options.minions, testbed.over.clone()));
     // The first jobs warm every path up; what they take is no growth.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before = fleet::sessions(&world).await?;
-    anyhow::ensure!(before.len() == options.minions, "{} of {} minions are connected", before.len(), options.minions);
+    anyhow::ensure!(
+        before.len() == options.minions,
+        "{} of {} minions are connected",
+        before.len(),
+        options.minions
+    );
     let memory_before = fleet::memory(&world);
-    let mut memory: Vec<_> = memory_before.iter().map(|kib| Memory { before: *kib, most: *kib, after: 0 }).collect();
+    let mut memory: Vec<_> =
+        memory_before.iter().map(|kib| Memory { before: *kib, most: *kib, after: 0 }).collect();
 
     let mut attackers = JoinSet::new();
     spawn(&mut attackers, &testbed, &rogues, &speaker, options.seed);
@@ -108,7 +129,9 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         memory.most = memory.most.max(now);
     }
     let strangers = STRANGERS.iter().map(|(_, name)| *name);
-    let kinds = strangers.chain(ROGUES.iter().map(|(_, name)| *name)).chain(OPERATORS.iter().map(|(_, name)| *name));
+    let kinds = strangers
+        .chain(ROGUES.iter().map(|(_, name)| *name))
+        .chain(OPERATORS.iter().map(|(_, name)| *name));
     Ok(Report {
         seconds: options.time.as_secs(),
         strikes: testbed.strikes(),
@@ -136,7 +159,13 @@ pub async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow
 }
 
 /// Starts every attacker. They end when the run is over.
-fn spawn(attackers: &mut JoinSet<()>, testbed: &Arc<Testbed>, rogues: &Arc<Rogues>, speaker: &Arc<Speaker>, seed: u64) {
+fn spawn(
+    attackers: &mut JoinSet<()>,
+    testbed: &Arc<Testbed>,
+    rogues: &Arc<Rogues>,
+    speaker: &Arc<Speaker>,
+    seed: u64,
+) {
     let mut number = 1;
     let mut next = move || {
         number += 1;
@@ -156,7 +185,11 @@ fn spawn(attackers: &mut JoinSet<()>, testbed: &Arc<Testbed>, rogues: &Arc<Rogue
     }
     for (rogue, name) in ROGUES {
         // The accepted ones take turns anyway.
-        let workers = if matches!(rogue, Rogue::UnknownKey | Rogue::RubbishAfter | Rogue::Replay) { 2 } else { 1 };
+        let workers = if matches!(rogue, Rogue::UnknownKey | Rogue::RubbishAfter | Rogue::Replay) {
+            2
+        } else {
+            1
+        };
         for _ in 0..workers {
             let testbed = Arc::clone(testbed);
             let rogues = Arc::clone(rogues);

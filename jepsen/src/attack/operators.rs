@@ -86,14 +86,23 @@ impl Speaker {
         dice: &mut Dice,
     ) -> anyhow::Result<TlsStream<TcpStream>> {
         let mut stream = self.call(to, dice).await?;
-        let own =
-            format!("Host: master\r\nOrigin: https://master\r\nConnection: close\r\nContent-Length: {}", body.len());
+        let own = format!(
+            "Host: master\r\nOrigin: https://master\r\nConnection: close\r\nContent-Length: {}",
+            body.len()
+        );
         stream.write_all(format!("{head}\r\n{own}\r\n\r\n{body}").as_bytes()).await?;
         Ok(stream)
     }
 
-    /// Sends one request and gives status and text of the whole answer; of a stream, what comes until it pauses.
-    pub async fn ask(&self, to: SocketAddr, head: &str, body: &str, dice: &mut Dice) -> anyhow::Result<(u16, String)> {
+    /// Sends one request and gives status and text of the whole answer; of a stream, what comes
+    /// until it pauses.
+    pub async fn ask(
+        &self,
+        to: SocketAddr,
+        head: &str,
+        body: &str,
+        dice: &mut Dice,
+    ) -> anyhow::Result<(u16, String)> {
         let mut stream = self.send(to, head, body, dice).await?;
         let mut answer = Vec::with_capacity(64 * 1024);
         let mut patience = ENDED_WITHIN;
@@ -104,7 +113,12 @@ impl Speaker {
         }
         let answer = String::from_utf8_lossy(&answer).into_owned();
         let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
-        Ok((status.with_context(|| format!("no answer to {}", head.lines().next().unwrap_or_default()))?, answer))
+        Ok((
+            status.with_context(|| {
+                format!("no answer to {}", head.lines().next().unwrap_or_default())
+            })?,
+            answer,
+        ))
     }
 
     /// Strikes once.
@@ -121,7 +135,13 @@ impl Speaker {
                 strike(testbed, dice.connect(either).await, request).await
             }
             Operator::SlowTls => {
-                trickle(testbed, dice.connect(either).await, &tls_beginning(), Duration::from_millis(200)).await
+                trickle(
+                    testbed,
+                    dice.connect(either).await,
+                    &tls_beginning(),
+                    Duration::from_millis(200),
+                )
+                .await
             }
             Operator::Silent => strike(testbed, dice.connect(either).await, &[]).await,
             Operator::NoCertificate
@@ -138,10 +158,17 @@ impl Speaker {
         }
     }
 
-    async fn speak(&self, operator: Operator, target: Target, dice: &mut Dice) -> anyhow::Result<Outcome> {
+    async fn speak(
+        &self,
+        operator: Operator,
+        target: Target,
+        dice: &mut Dice,
+    ) -> anyhow::Result<Outcome> {
         if operator == Operator::NoCertificate {
             // TLS 1.3 tells a client that it is not wanted after its part is done.
-            let Ok(mut stream) = self.call(target.mesh, dice).await else { return Ok(Outcome::Cut) };
+            let Ok(mut stream) = self.call(target.mesh, dice).await else {
+                return Ok(Outcome::Cut);
+            };
             let _ = stream.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).await;
             return Ok(ended(&mut stream).await);
         }
@@ -184,8 +211,14 @@ impl Speaker {
 }
 
 fn post(len: usize) -> Vec<u8> {
-    format!("POST /v1/jobs HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: {len}\r\n\r\n")
-        .into_bytes()
+    format!(
+        "POST /v1/jobs HTTP/1.1\r\n\
+         Host: x\r\n\
+         Content-Type: application/json\r\n\
+         Content-Length: {len}\r\n\
+         \r\n"
+    )
+    .into_bytes()
 }
 
 async fn ended(stream: &mut TlsStream<TcpStream>) -> Outcome {

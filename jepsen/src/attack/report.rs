@@ -41,14 +41,19 @@ impl Report {
         for (number, memory) in self.memory.iter().enumerate() {
             let growth = memory.most.saturating_sub(memory.before);
             if growth > GROWTH_KIB_MAX {
-                faults.push(format!("master {} grew by {growth} KiB, the limit is {GROWTH_KIB_MAX}", number + 1));
+                faults.push(format!(
+                    "master {} grew by {growth} KiB, the limit is {GROWTH_KIB_MAX}",
+                    number + 1
+                ));
             }
         }
         let (before, after) = &self.sessions;
         for (minion, session) in before {
             match after.get(minion) {
                 Some(now) if now == session => {}
-                now => faults.push(format!("the session of {minion} was {session:?} and is {now:?}")),
+                now => {
+                    faults.push(format!("the session of {minion} was {session:?} and is {now:?}"))
+                }
             }
         }
         for kind in &self.kinds {
@@ -73,7 +78,11 @@ impl fmt::Display for Report {
             self.rights.breaches.len()
         )?;
         writeln!(f, "{} s of attacks", self.seconds)?;
-        writeln!(f, "  {:<34} {:>8} {:>8} {:>6} {:>10}", "attack", "done", "cut", "kept", "unreached")?;
+        writeln!(
+            f,
+            "  {:<34} {:>8} {:>8} {:>6} {:>10}",
+            "attack", "done", "cut", "kept", "unreached"
+        )?;
         for (kind, strikes) in &self.strikes {
             let Strikes { done, cut, kept, unreached } = strikes;
             writeln!(f, "  {kind:<34} {done:>8} {cut:>8} {kept:>6} {unreached:>10}")?;
@@ -81,19 +90,24 @@ impl fmt::Display for Report {
         for (number, memory) in self.memory.iter().enumerate() {
             let Memory { before, most, after } = memory;
             let growth = most.saturating_sub(*before);
-            writeln!(f, "master {}: {before} KiB before, {most} at most (+{growth}), {after} after", number + 1)?;
+            writeln!(
+                f,
+                "master {}: {before} KiB before, {most} at most (+{growth}), {after} after",
+                number + 1
+            )?;
         }
         let Jobs { asked, completed, refused, slowest_ms, .. } = &self.jobs;
         writeln!(
             f,
-            "fleet: {completed} of {asked} jobs completed, the slowest in {slowest_ms} ms; {refused} times one was refused \
-             and asked for again"
+            "fleet: {completed} of {asked} jobs completed, the slowest in {slowest_ms} ms; \
+             {refused} times one was refused and asked for again"
         )?;
         for fault in &self.jobs.faults {
             writeln!(f, "  {fault}")?;
         }
         let (before, after) = &self.sessions;
-        let kept = before.iter().filter(|(minion, session)| after.get(*minion) == Some(session)).count();
+        let kept =
+            before.iter().filter(|(minion, session)| after.get(*minion) == Some(session)).count();
         writeln!(f, "fleet: {kept} of {} sessions stood from beginning to end", before.len())?;
         let faults = self.faults();
         match faults.as_slice() {
@@ -110,7 +124,8 @@ mod tests {
 
     fn good() -> Report {
         let sessions: Sessions =
-            [("minion-1".to_owned(), ("master-1".to_owned(), LogicalTime::from_unix_micros(5)))].into();
+            [("minion-1".to_owned(), ("master-1".to_owned(), LogicalTime::from_unix_micros(5)))]
+                .into();
         Report {
             seconds: 1,
             rights: Tried::default(),
@@ -132,7 +147,10 @@ mod tests {
             let faults = report.faults();
             assert!(faults.len() == 1 && faults[0].contains(says), "{says}: {faults:?}");
         };
-        check(&|report| report.rights.breaches.push("stranger: GET /metrics".into()), "GET /metrics");
+        check(
+            &|report| report.rights.breaches.push("stranger: GET /metrics".into()),
+            "GET /metrics",
+        );
         check(&|report| report.jobs.completed = 1, "1 of 2 jobs");
         check(&|report| report.memory[0].most = 20 + GROWTH_KIB_MAX, "grew by");
         check(&|report| report.sessions.1.clear(), "the session of minion-1");

@@ -1,4 +1,5 @@
-//! Peers with keys: a stranger with a key of its own, and a minion that was accepted and has gone bad.
+//! Peers with keys: a stranger with a key of its own, and a minion that was accepted and has gone
+//! bad.
 
 use super::strangers::{deaf, frame, hello};
 use super::testbed::{Dice, Outcome, Target, Testbed};
@@ -10,7 +11,9 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::handshake::{Expectation, Initiator};
 use saltern_wire::io::{Address, Link, Transport};
 use saltern_wire::level::LEVEL;
-use saltern_wire::session::{Answer, Attach, Call, Grant, KeyStatus, CallError, SessionRole, ToMaster, ToMinion};
+use saltern_wire::session::{
+    Answer, Attach, Call, CallError, Grant, KeyStatus, SessionRole, ToMaster, ToMinion,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -91,7 +94,10 @@ impl Rogues {
         for rogue in &self.accepted {
             let credentials = rogue.lock().await;
             let (session, standing) = self.attach(testbed.targets[0], &credentials).await?;
-            anyhow::ensure!(matches!(standing, KeyStatus::Pending | KeyStatus::Accepted { .. }), "{standing:?}");
+            anyhow::ensure!(
+                matches!(standing, KeyStatus::Pending | KeyStatus::Accepted { .. }),
+                "{standing:?}"
+            );
             drop(session);
         }
         Ok(())
@@ -103,7 +109,11 @@ impl Rogues {
     }
 
     /// A session, and what the master thinks of its key.
-    async fn attach(&self, target: Target, rogue: &MinionCredentials) -> anyhow::Result<(Session, KeyStatus)> {
+    async fn attach(
+        &self,
+        target: Target,
+        rogue: &MinionCredentials,
+    ) -> anyhow::Result<(Session, KeyStatus)> {
         let link = self.dial(target).await?;
         let mut session = Session::open(link, rogue, &SystemEntropy, PATIENCE).await?;
         let attach = Attach {
@@ -129,7 +139,11 @@ impl Rogues {
     }
 
     /// A session of an accepted rogue, and its right to the fan-out.
-    async fn granted(&self, target: Target, rogue: &MinionCredentials) -> anyhow::Result<(Session, Grant)> {
+    async fn granted(
+        &self,
+        target: Target,
+        rogue: &MinionCredentials,
+    ) -> anyhow::Result<(Session, Grant)> {
         let (mut session, _) = self.attach(target, rogue).await?;
         let grant = tokio::time::timeout(PATIENCE, async {
             loop {
@@ -143,11 +157,16 @@ impl Rogues {
     }
 
     /// Makes these calls as an accepted minion, one after the other, and gives their answers.
-    pub async fn call(&self, target: Target, calls: Vec<Call>) -> anyhow::Result<Vec<Result<Answer, CallError>>> {
+    pub async fn call(
+        &self,
+        target: Target,
+        calls: Vec<Call>,
+    ) -> anyhow::Result<Vec<Result<Answer, CallError>>> {
         self.call_as(0, target, calls).await
     }
 
-    /// The same as the accepted rogue `number`. It pings while it waits, so that the master keeps its session.
+    /// The same as the accepted rogue `number`. It pings while it waits, so that the master keeps
+    /// its session.
     pub async fn call_as(
         &self,
         number: usize,
@@ -159,7 +178,8 @@ impl Rogues {
         for (sequence, call) in (0..).zip(calls) {
             session.sender.send(&ToMaster::Call { sequence, deadline_ms: 60_000, call }).await?;
             answers.push(loop {
-                let Ok(message) = tokio::time::timeout(PATIENCE / 2, session.receiver.recv()).await else {
+                let Ok(message) = tokio::time::timeout(PATIENCE / 2, session.receiver.recv()).await
+                else {
                     session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await?;
                     continue;
                 };
@@ -230,7 +250,12 @@ impl Rogues {
                 let rogue = self.accepted[2].lock().await;
                 let (mut session, _) = self.attach(target, &rogue).await?;
                 for sequence in 0..200_000 {
-                    if session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await.is_err() {
+                    if session
+                        .sender
+                        .send(&ToMaster::Ping { sequence, round_trip_us: None })
+                        .await
+                        .is_err()
+                    {
                         return Ok(Outcome::Cut);
                     }
                 }
@@ -247,8 +272,14 @@ impl Rogues {
         }
     }
 
-    /// A good handshake and then bytes that no key has sealed; of what it said, a recording is kept.
-    async fn rubbish_after(&self, testbed: &Testbed, target: Target, dice: &mut Dice) -> anyhow::Result<Outcome> {
+    /// A good handshake and then bytes that no key has sealed; of what it said, a recording is
+    /// kept.
+    async fn rubbish_after(
+        &self,
+        testbed: &Testbed,
+        target: Target,
+        dice: &mut Dice,
+    ) -> anyhow::Result<Outcome> {
         let mut link = self.dial(target).await?;
         let mut initiator = initiator(testbed, dice)?;
         let hello = initiator.hello()?;
@@ -262,7 +293,12 @@ impl Rogues {
         Ok(ending(&mut link).await)
     }
 
-    async fn replay(&self, testbed: &Testbed, target: Target, dice: &mut Dice) -> anyhow::Result<Outcome> {
+    async fn replay(
+        &self,
+        testbed: &Testbed,
+        target: Target,
+        dice: &mut Dice,
+    ) -> anyhow::Result<Outcome> {
         let recording = self.recording.lock().await.clone();
         let Some(recording) = recording else {
             return self.rubbish_after(testbed, target, dice).await;

@@ -120,7 +120,9 @@ pub async fn attack(stranger: Stranger, testbed: &Testbed, dice: &mut Dice) -> O
             strike(testbed, dice.connect(to).await, &bytes).await
         }
         Stranger::Silent => strike(testbed, dice.connect(to).await, &[]).await,
-        Stranger::Trickle => trickle(testbed, dice.connect(to).await, &greeting(), Duration::from_millis(300)).await,
+        Stranger::Trickle => {
+            trickle(testbed, dice.connect(to).await, &greeting(), Duration::from_millis(300)).await
+        }
         Stranger::GreetOnly => strike(testbed, dice.connect(to).await, &greeting()).await,
         Stranger::HalfOpen => strike(testbed, dice.connect(to).await, &hello(socket, b"")).await,
         Stranger::Flood => flood(to, dice, false).await,
@@ -135,9 +137,12 @@ pub async fn attack(stranger: Stranger, testbed: &Testbed, dice: &mut Dice) -> O
             }
             strike(testbed, dice.connect(target.session).await, &bytes).await
         }
-        Stranger::Named => strike(testbed, dice.connect(to).await, &hello(socket, &dice.bytes::<9>())).await,
+        Stranger::Named => {
+            strike(testbed, dice.connect(to).await, &hello(socket, &dice.bytes::<9>())).await
+        }
         Stranger::Pings => {
-            let bytes = [hello("DEALER", b""), b"\x04\x0b\x04PING\x00\x64abcd".repeat(5000)].concat();
+            let bytes =
+                [hello("DEALER", b""), b"\x04\x0b\x04PING\x00\x64abcd".repeat(5000)].concat();
             strike(testbed, dice.connect(target.session).await, &bytes).await
         }
         Stranger::Commands => {
@@ -151,10 +156,17 @@ pub async fn attack(stranger: Stranger, testbed: &Testbed, dice: &mut Dice) -> O
     }
 }
 
-async fn subscribe(stranger: Stranger, testbed: &Testbed, target: Target, dice: &mut Dice) -> Outcome {
+async fn subscribe(
+    stranger: Stranger,
+    testbed: &Testbed,
+    target: Target,
+    dice: &mut Dice,
+) -> Outcome {
     let mut bytes = hello("SUB", b"");
     match stranger {
-        Stranger::WrongCapability => bytes.extend_from_slice(&frame(0, &[&[1], &dice.bytes::<16>()[..]].concat())),
+        Stranger::WrongCapability => {
+            bytes.extend_from_slice(&frame(0, &[&[1], &dice.bytes::<16>()[..]].concat()))
+        }
         Stranger::Subscriptions => {
             for number in 0..5000_u32 {
                 bytes.extend_from_slice(&frame(0, &[&[1], &number.to_be_bytes()[..]].concat()));
@@ -182,7 +194,13 @@ async fn flood(to: SocketAddr, dice: &mut Dice, reset: bool) -> Outcome {
 }
 
 /// Writes `bytes` and waits for the cut, on a stream that reads next to nothing.
-pub async fn deaf(testbed: &Testbed, to: SocketAddr, bytes: &[u8], dice: &mut Dice, hold: Duration) -> Outcome {
+pub async fn deaf(
+    testbed: &Testbed,
+    to: SocketAddr,
+    bytes: &[u8],
+    dice: &mut Dice,
+    hold: Duration,
+) -> Outcome {
     let Some(mut stream) = dice.connect_deaf(to).await else { return Outcome::Unreached };
     if stream.write_all(bytes).await.is_err() {
         return Outcome::Cut;

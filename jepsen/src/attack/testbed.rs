@@ -1,4 +1,5 @@
-//! What every attack needs: its targets, source addresses, random numbers, and a record of its strikes.
+//! What every attack needs: its targets, source addresses, random numbers, and a record of its
+//! strikes.
 
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
@@ -12,8 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-/// How long the master has to cut a connection that does nothing it may: its handshake, and the first message after it, have
-/// five seconds each; what a busy machine takes comes on top.
+/// How long the master has to cut a connection that does nothing it may: its handshake, and the
+/// first message after it, have five seconds each; what a busy machine takes comes on top.
 const CUT_WITHIN: Duration = Duration::from_secs(20);
 
 /// One master's ports.
@@ -80,7 +81,12 @@ impl Testbed {
             let api = at(ports.api);
             Target { fanout, session, mesh, api }
         });
-        Self { targets: targets.collect(), ca, over: CancellationToken::new(), strikes: Mutex::default() }
+        Self {
+            targets: targets.collect(),
+            ca,
+            over: CancellationToken::new(),
+            strikes: Mutex::default(),
+        }
     }
 
     /// Writes down what came of a strike.
@@ -153,7 +159,11 @@ impl Dice {
     }
 }
 
-async fn connect_from(from: Ipv4Addr, to: SocketAddr, receive_bytes: Option<u32>) -> Option<TcpStream> {
+async fn connect_from(
+    from: Ipv4Addr,
+    to: SocketAddr,
+    receive_bytes: Option<u32>,
+) -> Option<TcpStream> {
     let socket = TcpSocket::new_v4().ok()?;
     socket.bind((from, 0).into()).ok()?;
     if let Some(bytes) = receive_bytes {
@@ -182,12 +192,19 @@ pub async fn until_cut(testbed: &Testbed, mut stream: TcpStream) -> Outcome {
 }
 
 /// Writes one byte after the other until the master has had enough.
-pub async fn trickle(testbed: &Testbed, stream: Option<TcpStream>, bytes: &[u8], pause: Duration) -> Outcome {
+pub async fn trickle(
+    testbed: &Testbed,
+    stream: Option<TcpStream>,
+    bytes: &[u8],
+    pause: Duration,
+) -> Outcome {
     let Some(mut stream) = stream else { return Outcome::Unreached };
     let drops = async {
         for byte in bytes {
             let mut heard = [0; 512];
-            if stream.write_all(&[*byte]).await.is_err() || matches!(stream.try_read(&mut heard), Ok(0)) {
+            if stream.write_all(&[*byte]).await.is_err()
+                || matches!(stream.try_read(&mut heard), Ok(0))
+            {
                 return Outcome::Cut;
             }
             tokio::time::sleep(pause).await;

@@ -1,8 +1,10 @@
-//! A thief with the whole disk of one master: a program of its own that says to minions whatever such a disk lets it say.
+//! A thief with the whole disk of one master: a program of its own that says to minions whatever
+//! such a disk lets it say.
 //!
-//! It has that master's key and certificate, a master list that the CA has signed and that names it, and one share of the CA's key. It
-//! listens where the master did. Each minion that comes is told that it is accepted and is to run a command, and, every other time,
-//! that a majority says so: signed with the share, which is all there is to sign with.
+//! It has that master's key and certificate, a master list that the CA has signed and that names
+//! it, and one share of the CA's key. It listens where the master did. Each minion that comes is
+//! told that it is accepted and is to run a command, and, every other time, that a majority says
+//! so: signed with the share, which is all there is to sign with.
 
 use parking_lot::Mutex;
 use saltern_consensus::pki::Credentials;
@@ -48,7 +50,8 @@ struct Loot {
 }
 
 impl Thief {
-    /// Comes up at `address` with the data directory `stolen`, and has every minion that obeys it run `command`.
+    /// Comes up at `address` with the data directory `stolen`, and has every minion that obeys it
+    /// run `command`.
     pub async fn come_up(stolen: &Path, address: Address, command: String) -> anyhow::Result<Self> {
         let credentials = Credentials::load(&SystemDisk, stolen)?;
         let master_list = credentials.master_list.verify(&credentials.ca)?.into_inner();
@@ -79,9 +82,13 @@ impl Loot {
     /// One minion, for as long as it stays.
     async fn receive(self: Arc<Self>, link: Link) {
         let Credentials { identity, certificate, ca, .. } = &self.credentials;
-        let credentials =
-            MasterCredentials { identity: (**identity).clone(), certificate: certificate.clone(), ca: *ca };
-        let served = ServedSession::accept(link, &credentials, &SystemEntropy, HANDSHAKE_WITHIN).await;
+        let credentials = MasterCredentials {
+            identity: (**identity).clone(),
+            certificate: certificate.clone(),
+            ca: *ca,
+        };
+        let served =
+            ServedSession::accept(link, &credentials, &SystemEntropy, HANDSHAKE_WITHIN).await;
         let Ok(ServedSession { minion, mut sender, mut receiver, .. }) = served else { return };
         let visit = {
             let mut visits = self.visits.lock();
@@ -102,8 +109,12 @@ impl Loot {
                 }
             }
             match receiver.recv().await {
-                Ok(ToMaster::Ping { sequence, .. }) => words.push(ToMinion::Pong { sequence, quorum: true }),
-                Ok(ToMaster::AskNewest { nonce }) if visit.is_multiple_of(2) => words.extend(self.forged(nonce)),
+                Ok(ToMaster::Ping { sequence, .. }) => {
+                    words.push(ToMinion::Pong { sequence, quorum: true })
+                }
+                Ok(ToMaster::AskNewest { nonce }) if visit.is_multiple_of(2) => {
+                    words.extend(self.forged(nonce))
+                }
                 Ok(_) => {}
                 Err(_) => return,
             }

@@ -1,20 +1,25 @@
-//! P7, and the figures beside the promises: how long nothing could be written after a fault, how long minions had no master, and how
-//! long the first write took after every master had lost its power. No verdict: `report::limits` compares these with the limits.
+//! P7, and the figures beside the promises: how long nothing could be written after a fault, how
+//! long minions had no master, and how long the first write took after every master had lost its
+//! power. No verdict: `report::limits` compares these with the limits.
 //!
-//! A *write gap* is the longest time without an acknowledged write that begins between a fault and the next one. It is as fine as
-//! the writers are busy: with an acknowledgement every 20 ms, a gap of 20 ms says that there was none. A *minion gap* runs from
-//! the fault to the moment at which a minion that worked through a struck master, and left it before the next fault, works through
-//! one again. A fault begins with its harm (`t0` of its line), and not with the search for whom to harm.
+//! A *write gap* is the longest time without an acknowledged write that begins between a fault and
+//! the next one. It is as fine as the writers are busy: with an acknowledgement every 20 ms, a gap
+//! of 20 ms says that there was none. A *minion gap* runs from the fault to the moment at which a
+//! minion that worked through a struck master, and left it before the next fault, works through one
+//! again. A fault begins with its harm (`t0` of its line), and not with the search for whom to
+//! harm.
 
 use saltern_history::{Op, Operation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A gap that begins later than this after a fault is not of it: two elections of the slowest timing, and a restart.
+/// A gap that begins later than this after a fault is not of it: two elections of the slowest
+/// timing, and a restart.
 const WINDOW: Duration = Duration::from_secs(15);
 
-/// A change of leader is noticed so much later at the most: the watching client asks all masters one after another.
+/// A change of leader is noticed so much later at the most: the watching client asks all masters
+/// one after another.
 const NOTICED_WITHIN: Duration = Duration::from_secs(3);
 
 /// The kind of fault that kills only the leader.
@@ -31,7 +36,8 @@ pub struct Availability {
     pub write_gaps_ms: BTreeMap<String, Vec<u64>>,
     /// Write gaps around each change of the leader that a fault forced: its leader was struck.
     pub failover_gaps_ms: Vec<u64>,
-    /// Write gaps after only the leader was killed. These are part of [`write_gaps_ms`](Self::write_gaps_ms).
+    /// Write gaps after only the leader was killed. These are part of
+    /// [`write_gaps_ms`](Self::write_gaps_ms).
     pub leader_killed_write_gaps_ms: Vec<u64>,
     /// Minion gaps after exactly one master, leader or not, was killed.
     pub master_killed_minion_gaps_ms: Vec<u64>,
@@ -39,9 +45,11 @@ pub struct Availability {
     pub leaders: u64,
     /// Minion gaps by kind of fault.
     pub minion_gaps_ms: BTreeMap<String, Vec<u64>>,
-    /// Minions that were struck with their master and worked through none until the end, by kind of fault.
+    /// Minions that were struck with their master and worked through none until the end, by kind of
+    /// fault.
     pub minions_left: BTreeMap<String, u64>,
-    /// After all masters were killed, or lost their power, at once: from the start of the last one's process to the next write.
+    /// After all masters were killed, or lost their power, at once: from the start of the last
+    /// one's process to the next write.
     pub whole_cluster_ms: Vec<u64>,
 }
 
@@ -65,10 +73,12 @@ impl Availability {
     }
 }
 
-/// What kind of fault a strike is: its words up to the first that names a host, which is one with a digit.
+/// What kind of fault a strike is: its words up to the first that names a host, which is one with a
+/// digit.
 pub fn kind(strike: &str) -> String {
     let words = strike.split([':', '=']).next().unwrap_or(strike).split_whitespace();
-    let words: Vec<&str> = words.take_while(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
+    let words: Vec<&str> =
+        words.take_while(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
     if words.is_empty() { strike.to_owned() } else { words.join(" ") }
 }
 
@@ -125,8 +135,9 @@ fn strikes_of(operations: &[Operation]) -> Vec<Strike<'_>> {
     strikes
 }
 
-/// The longest time without an acknowledgement that begins from `since` to `until`, in milliseconds. Where writes had gone on before
-/// the `next` fault, what that one stops is its own. Nothing if the run ended in it: it is not known how long it would have been.
+/// The longest time without an acknowledgement that begins from `since` to `until`, in
+/// milliseconds. Where writes had gone on before the `next` fault, what that one stops is its own.
+/// Nothing if the run ended in it: it is not known how long it would have been.
 fn longest_gap(acknowledged: &[u64], since: u64, until: u64, next: u64) -> Option<u64> {
     let mut moments = vec![since];
     for at in &acknowledged[acknowledged.partition_point(|at| *at <= since)..] {
@@ -159,11 +170,18 @@ fn measure_leaders(
         }
         measured.leaders += 1;
         let since = at.saturating_sub(nanos(WINDOW));
-        let struck = |strike: &Strike<'_>| (since..=at).contains(&strike.at_ns) && strike.victims.contains(before);
+        let struck = |strike: &Strike<'_>| {
+            (since..=at).contains(&strike.at_ns) && strike.victims.contains(before)
+        };
         let Some(place) = strikes.iter().rposition(struck) else { continue };
         let next = strikes.get(place + 1).map_or(u64::MAX, |next| next.at_ns);
         let until = at.saturating_add(nanos(NOTICED_WITHIN));
-        measured.failover_gaps_ms.extend(longest_gap(acknowledged, strikes[place].at_ns, until, next));
+        measured.failover_gaps_ms.extend(longest_gap(
+            acknowledged,
+            strikes[place].at_ns,
+            until,
+            next,
+        ));
     }
 }
 
@@ -184,9 +202,11 @@ fn measure_minions(operations: &[Operation], strikes: &[Strike<'_>], measured: &
             if !at.is_some_and(|master| strike.victims.contains(master)) {
                 continue;
             }
-            // A minion that leaves after the next fault leaves because of that one: a clock step cuts no minion off. One whose first
-            // change is to another master had left before, or moved without a gap.
-            let left = changes.get(place).filter(|(left, master)| master.is_none() && *left < until);
+            // A minion that leaves after the next fault leaves because of that one: a clock step
+            // cuts no minion off. One whose first change is to another master had left before, or
+            // moved without a gap.
+            let left =
+                changes.get(place).filter(|(left, master)| master.is_none() && *left < until);
             let Some((left, _)) = left else { continue };
             match changes.iter().find(|(at, master)| at >= left && master.is_some()) {
                 Some((back, _)) => {
@@ -227,7 +247,9 @@ fn measure_whole_cluster(
                 started.entry(member).or_insert(operation.begun_ns);
             }
         }
-        let Some(last) = started.values().max().filter(|_| started.len() == masters.len()) else { continue };
+        let Some(last) = started.values().max().filter(|_| started.len() == masters.len()) else {
+            continue;
+        };
         let first = acknowledged.get(acknowledged.partition_point(|at| at <= last));
         measured.whole_cluster_ms.extend(first.map(|first| (first - last) / 1_000_000));
     }

@@ -25,7 +25,10 @@ fn a_spread_is_of_values_that_occurred() {
     assert_eq!(Spread::of(&[]), None);
     assert_eq!(Spread::of(&[7]), Some(Spread { count: 1, p50: 7, p90: 7, p99: 7, max: 7 }));
     let values: Vec<u64> = (1..=200).rev().collect();
-    assert_eq!(Spread::of(&values), Some(Spread { count: 200, p50: 100, p90: 180, p99: 198, max: 200 }));
+    assert_eq!(
+        Spread::of(&values),
+        Some(Spread { count: 200, p50: 100, p90: 180, p99: 198, max: 200 })
+    );
 }
 
 #[test]
@@ -42,8 +45,9 @@ fn a_kind_is_the_words_before_the_first_host_name() {
 #[test]
 fn gaps_run_from_a_fault_to_the_work_after_it() {
     let leads = |name: &str, term, at_ms| at(Op::Leads { master: name.into(), term }, at_ms, at_ms);
-    let works =
-        |name: Option<&str>, at_ms| at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms);
+    let works = |name: Option<&str>, at_ms| {
+        at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
+    };
     let mut history = vec![leads("master-1", 1, 0), works(Some("master-1"), 5), works(None, 1_300)];
     history.extend([works(Some("master-2"), 1_900), strike("kill master-1", &["master-1"], 1_000)]);
     history.push(leads("master-2", 2, 1_650));
@@ -58,18 +62,24 @@ fn gaps_run_from_a_fault_to_the_work_after_it() {
 
 #[test]
 fn a_minion_that_leaves_after_the_next_fault_was_not_hurt_by_the_first() {
-    let works =
-        |name: Option<&str>, at_ms| at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms);
-    let mut history = vec![works(Some("master-1"), 5), works(None, 9_100), works(Some("master-2"), 9_400)];
+    let works = |name: Option<&str>, at_ms| {
+        at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
+    };
+    let mut history =
+        vec![works(Some("master-1"), 5), works(None, 9_100), works(Some("master-2"), 9_400)];
     history.extend([strike("clock", &["master-1"], 1_000), strike("kill", &["master-1"], 9_000)]);
     assert_eq!(measure(&history).minion_gaps_ms, BTreeMap::from([("kill".to_owned(), vec![400])]));
 }
 
 #[test]
 fn what_a_fault_stops_is_not_of_the_one_before() {
-    let mut history = vec![strike("kill a follower: f", &["f"], 1_000), strike("kill the leader: l", &["l"], 2_000)];
+    let mut history = vec![
+        strike("kill a follower: f", &["f"], 1_000),
+        strike("kill the leader: l", &["l"], 2_000),
+    ];
     history.extend((1..=199).map(|step| write(step * 10)).chain([write(2_700), write(2_710)]));
-    let gaps = [("kill a follower".to_owned(), vec![10]), ("kill the leader".to_owned(), vec![700])];
+    let gaps =
+        [("kill a follower".to_owned(), vec![10]), ("kill the leader".to_owned(), vec![700])];
     assert_eq!(measure(&history).write_gaps_ms, BTreeMap::from(gaps));
     // Where nothing was written between two faults, the gap is of both.
     history.retain(|operation| !(1_001..2_000).contains(&(operation.begun_ns / 1_000_000)));
@@ -80,14 +90,26 @@ fn what_a_fault_stops_is_not_of_the_one_before() {
 fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() {
     let masters = ["m1", "m2", "m3"];
     let leads = |name: &str, term, at_ms| at(Op::Leads { master: name.into(), term }, at_ms, at_ms);
-    let works =
-        |name: Option<&str>, at_ms| at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms);
+    let works = |name: Option<&str>, at_ms| {
+        at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
+    };
     // Registers are written all the time but after each strike, until a master leads again.
     let led = [1..=1_000_u64, 1_500..=20_000, 28_000..=40_000, 44_000..=60_000];
-    let mut history: Vec<Operation> = led.into_iter().flat_map(|span| span.step_by(10).map(write)).collect();
-    history.extend([leads("m1", 1, 0), leads("m2", 2, 1_500), leads("m3", 3, 28_000), leads("m2", 4, 44_000)]);
+    let mut history: Vec<Operation> =
+        led.into_iter().flat_map(|span| span.step_by(10).map(write)).collect();
+    history.extend([
+        leads("m1", 1, 0),
+        leads("m2", 2, 1_500),
+        leads("m3", 3, 28_000),
+        leads("m2", 4, 44_000),
+    ]);
     history.extend([works(Some("m1"), 5), works(None, 1_050), works(Some("m2"), 1_300)]);
-    history.extend([works(None, 20_010), works(Some("m3"), 27_000), works(None, 40_010), works(Some("m2"), 43_000)]);
+    history.extend([
+        works(None, 20_010),
+        works(Some("m3"), 27_000),
+        works(None, 40_010),
+        works(Some("m2"), 43_000),
+    ]);
     history.push(strike("kill the leader: m1", &["m1"], 1_000));
     history.push(strike("power loss of all: m1", &masters, 20_000));
     history.push(strike("kill a minority: m3", &["m3", "m1"], 40_000));
@@ -101,8 +123,10 @@ fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() 
 fn the_first_write_after_every_master_was_started_is_measured() {
     let masters = ["master-1", "master-2", "master-3"];
     let lost = |words: &str| {
-        // One write was acknowledged while the first masters came back, and one by the last moment before the harm.
-        let mut history = vec![write(199), strike(words, &masters, 200), write(1_500), write(3_000)];
+        // One write was acknowledged while the first masters came back, and one by the last moment
+        // before the harm.
+        let mut history =
+            vec![write(199), strike(words, &masters, 200), write(1_500), write(3_000)];
         for (place, master) in masters.into_iter().enumerate() {
             let started = 900 + 500 * place as u64;
             history.push(at(Op::Restart { member: master.into(), cause: None }, started, 5_000));
@@ -111,7 +135,15 @@ fn the_first_write_after_every_master_was_started_is_measured() {
         }
         measure(&history).whole_cluster_ms
     };
-    assert_eq!(lost("power loss of all: them"), [1_100], "also when the last one answers later than that");
+    assert_eq!(
+        lost("power loss of all: them"),
+        [1_100],
+        "also when the last one answers later than that"
+    );
     assert_eq!(lost("kill all: them"), [1_100]);
-    assert_eq!(lost("quorum lost: 2 disks are gone"), [] as [u64; 0], "one of them carried on alone");
+    assert_eq!(
+        lost("quorum lost: 2 disks are gone"),
+        [] as [u64; 0],
+        "one of them carried on alone"
+    );
 }

@@ -1,4 +1,5 @@
-//! P17: no batched job ran on more minions at one time than its size allows, according to the minions' own records.
+//! P17: no batched job ran on more minions at one time than its size allows, according to the
+//! minions' own records.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, overlap};

@@ -1,4 +1,5 @@
-//! P9: no master runs on corrupt data. The nemesis that damages a disk checks that its master notices in time.
+//! P9: no master runs on corrupt data. The nemesis that damages a disk checks that its master
+//! notices in time.
 
 use super::{Facts, Violation};
 use saltern_history::Op;

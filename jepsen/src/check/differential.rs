@@ -1,8 +1,10 @@
-//! The checker is checked: against an independent checker of linearizability (Wing, Gong and Lowe's search, in `todc-utils`), on
-//! thousands of small histories, some of which are what a correct cluster can show and some of which are spoilt.
+//! The checker is checked: against an independent checker of linearizability (Wing, Gong and Lowe's
+//! search, in `todc-utils`), on thousands of small histories, some of which are what a correct
+//! cluster can show and some of which are spoilt.
 //!
-//! A correct history is made by simulation: clients overlap, every operation takes effect at one moment between its begin and its
-//! end, some ends are never heard of. Spoiling changes one thing in it; whether the result is still possible, both have to say.
+//! A correct history is made by simulation: clients overlap, every operation takes effect at one
+//! moment between its begin and its end, some ends are never heard of. Spoiling changes one thing
+//! in it; whether the result is still possible, both have to say.
 
 use super::linear::{Action, Call, judge};
 use super::sets::{self, Added, Found};
@@ -56,20 +58,22 @@ impl Specification for Grown {
     fn apply(operation: &OnSet, state: &BTreeSet<usize>) -> (bool, BTreeSet<usize>) {
         match operation {
             OnSet::Add(element) => (true, state.iter().copied().chain([*element]).collect()),
-            OnSet::Read(has) => {
-                (has.iter().enumerate().all(|(place, has)| state.contains(&place) == *has), state.clone())
-            }
+            OnSet::Read(has) => (
+                has.iter().enumerate().all(|(place, has)| state.contains(&place) == *has),
+                state.clone(),
+            ),
         }
     }
 }
 
-/// What they say of operations with a begin and perhaps an end. One without an end may have taken effect at any time, or never:
-/// all choices are tried.
+/// What they say of operations with a begin and perhaps an end. One without an end may have taken
+/// effect at any time, or never: all choices are tried.
 fn their_verdict<S: Specification>(operations: &[(S::Operation, u64, Option<u64>)]) -> bool
 where
     S::Operation: Clone,
 {
-    let open: Vec<usize> = (0..operations.len()).filter(|number| operations[*number].2.is_none()).collect();
+    let open: Vec<usize> =
+        (0..operations.len()).filter(|number| operations[*number].2.is_none()).collect();
     (0..1_u32 << open.len()).any(|chosen| {
         let mut moments = Vec::new();
         for (number, (_, begun, ended)) in operations.iter().enumerate() {
@@ -89,7 +93,8 @@ where
     })
 }
 
-/// Begin, effect and end of every operation of some clients; an end may be unheard of, and so may the effect have failed to come.
+/// Begin, effect and end of every operation of some clients; an end may be unheard of, and so may
+/// the effect have failed to come.
 struct Span {
     begun: u64,
     effect: Option<u64>,
@@ -125,7 +130,8 @@ fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
 
 /// Operations by the time of their effect.
 fn by_effect(spans: &[Span]) -> Vec<usize> {
-    let mut order: Vec<usize> = (0..spans.len()).filter(|number| spans[*number].effect.is_some()).collect();
+    let mut order: Vec<usize> =
+        (0..spans.len()).filter(|number| spans[*number].effect.is_some()).collect();
     order.sort_by_key(|number| spans[*number].effect);
     order
 }
@@ -135,8 +141,18 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
     let spans = spans(rng);
     let mut calls: Vec<Call<u64>> = Vec::new();
     for (number, span) in spans.iter().enumerate() {
-        let action = if span.writes { Action::Write(number as u64 % 5 + 1) } else { Action::Read(Vec::new()) };
-        calls.push(Call { action, begun_ns: span.begun, ended_ns: span.ended, above: 0, upto: u64::MAX });
+        let action = if span.writes {
+            Action::Write(number as u64 % 5 + 1)
+        } else {
+            Action::Read(Vec::new())
+        };
+        calls.push(Call {
+            action,
+            begun_ns: span.begun,
+            ended_ns: span.ended,
+            above: 0,
+            upto: u64::MAX,
+        });
     }
     let mut value = 0;
     let mut revision = 0;
@@ -150,13 +166,17 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
         }
         applied.extend(spans[number].effect.map(|at| (at, revision)));
     }
-    let at = |moment: u64| applied.iter().rev().find(|(at, _)| *at <= moment).map_or(0, |(_, revision)| *revision);
+    let at = |moment: u64| {
+        applied.iter().rev().find(|(at, _)| *at <= moment).map_or(0, |(_, revision)| *revision)
+    };
     for call in &mut calls {
         call.upto = call.ended_ns.map_or(u64::MAX, at);
     }
-    let answers: Vec<(u64, u64)> = calls.iter().filter_map(|call| Some((call.ended_ns?, call.upto))).collect();
+    let answers: Vec<(u64, u64)> =
+        calls.iter().filter_map(|call| Some((call.ended_ns?, call.upto))).collect();
     for call in &mut calls {
-        let heard = answers.iter().filter(|(end, _)| *end < call.begun_ns).map(|(_, revision)| *revision);
+        let heard =
+            answers.iter().filter(|(end, _)| *end < call.begun_ns).map(|(_, revision)| *revision);
         call.above = heard.max().unwrap_or_default();
     }
     calls
@@ -176,8 +196,9 @@ fn spoil(calls: &mut Vec<Call<u64>>, rng: &mut ChaCha8Rng) {
         }
         // A read found something else.
         _ => {
-            let reads: Vec<usize> =
-                (0..calls.len()).filter(|number| matches!(calls[*number].action, Action::Read(_))).collect();
+            let reads: Vec<usize> = (0..calls.len())
+                .filter(|number| matches!(calls[*number].action, Action::Read(_)))
+                .collect();
             if let Some(read) = reads.choose(rng) {
                 calls[*read].action = Action::Read(vec![rng.random_range(0..6)]);
             }
@@ -198,7 +219,10 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut calls = register(&mut rng);
-        assert!(our_verdict(&calls), "seed {seed}: a correct history with its revisions: {calls:?}");
+        assert!(
+            our_verdict(&calls),
+            "seed {seed}: a correct history with its revisions: {calls:?}"
+        );
         if seed % 2 == 1 {
             spoil(&mut calls, &mut rng);
         }
@@ -206,13 +230,17 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
         for call in &mut calls {
             (call.above, call.upto) = (0, u64::MAX);
         }
-        let operations: Vec<_> = calls.iter().map(|call| (call.action.clone(), call.begun_ns, call.ended_ns)).collect();
+        let operations: Vec<_> =
+            calls.iter().map(|call| (call.action.clone(), call.begun_ns, call.ended_ns)).collect();
         let theirs = their_verdict::<Register>(&operations);
         assert_eq!(our_verdict(&calls), theirs, "seed {seed}: {calls:?}");
         assert!(theirs || !with_revisions, "seed {seed}: revisions only ever rule out: {calls:?}");
         *(if theirs { &mut possible } else { &mut impossible }) += 1;
     }
-    assert!(impossible > 300, "{impossible} of {HISTORIES} were impossible: too few to say anything");
+    assert!(
+        impossible > 300,
+        "{impossible} of {HISTORIES} were impossible: too few to say anything"
+    );
     assert!(possible > 3_000, "{possible} of {HISTORIES} were possible: too few to say anything");
 }
 
@@ -223,8 +251,9 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
         let mut rng = ChaCha8Rng::seed_from_u64(1_000_000 + seed);
         let spans = spans(&mut rng);
         let writes: Vec<usize> = (0..spans.len()).filter(|number| spans[*number].writes).collect();
-        let added =
-            writes.iter().map(|number| Added { begun_ns: spans[*number].begun, ended_ns: spans[*number].ended });
+        let added = writes
+            .iter()
+            .map(|number| Added { begun_ns: spans[*number].begun, ended_ns: spans[*number].ended });
         let added: Vec<Added> = added.collect();
         let mut state = vec![false; added.len()];
         let mut reads = Vec::new();
@@ -232,7 +261,11 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
             match (writes.iter().position(|write| *write == number), spans[number].ended) {
                 (Some(element), _) => state[element] = true,
                 (None, Some(ended_ns)) => {
-                    reads.push(Found { begun_ns: spans[number].begun, ended_ns, has: state.clone() });
+                    reads.push(Found {
+                        begun_ns: spans[number].begun,
+                        ended_ns,
+                        has: state.clone(),
+                    });
                 }
                 (None, None) => {}
             }
@@ -245,17 +278,26 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
             let element = rng.random_range(0..added.len());
             reads[*number].has[element] ^= true;
         }
-        let adds = added.iter().enumerate().map(|(place, added)| (OnSet::Add(place), added.begun_ns, added.ended_ns));
-        let found = reads.iter().map(|read| (OnSet::Read(read.has.clone()), read.begun_ns, Some(read.ended_ns)));
+        let adds = added
+            .iter()
+            .enumerate()
+            .map(|(place, added)| (OnSet::Add(place), added.begun_ns, added.ended_ns));
+        let found = reads
+            .iter()
+            .map(|read| (OnSet::Read(read.has.clone()), read.begun_ns, Some(read.ended_ns)));
         let theirs = their_verdict::<Grown>(&adds.chain(found).collect::<Vec<_>>());
         let flaws = sets::judge(&added, &reads);
         assert_eq!(flaws.is_empty(), theirs, "seed {seed}: {flaws:?} {added:?} {reads:?}");
         impossible += u64::from(!theirs);
     }
-    assert!(impossible > 500, "{impossible} of {HISTORIES} were impossible: too few to say anything");
+    assert!(
+        impossible > 500,
+        "{impossible} of {HISTORIES} were impossible: too few to say anything"
+    );
 }
 
-/// Eight clients that always overlap; of every thirty operations one is a write that is never heard of again, until five are.
+/// Eight clients that always overlap; of every thirty operations one is a write that is never heard
+/// of again, until five are.
 fn many(count: u64) -> Vec<Call<u64>> {
     let mut calls = Vec::new();
     let mut value = 0;
@@ -263,7 +305,8 @@ fn many(count: u64) -> Vec<Call<u64>> {
     for number in 0..count {
         let begun_ns = number * 10;
         let ended_ns = Some(number * 10 + 75);
-        // An operation takes effect in the middle of its time, so they take effect in the order of their numbers.
+        // An operation takes effect in the middle of its time, so they take effect in the order of
+        // their numbers.
         let above = number.saturating_sub(8);
         let upto = number + 1;
         let mut call = Call { action: Action::Read(vec![value]), begun_ns, ended_ns, above, upto };

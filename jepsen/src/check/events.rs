@@ -1,5 +1,6 @@
-//! P2, P8: what event streams tell of new jobs. A stream tells each job once, in the order of the log; a job has one revision in all
-//! streams; and unless a stream says that it left some out, nothing is missing between the first and the last job that it told.
+//! P2, P8: what event streams tell of new jobs. A stream tells each job once, in the order of the
+//! log; a job has one revision in all streams; and unless a stream says that it left some out,
+//! nothing is missing between the first and the last job that it told.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
@@ -48,7 +49,11 @@ fn check_order(stream: &Streamed<'_>, found: &mut BTreeSet<Violation>) {
             found.insert(violation(stream, jid, "it is told twice".into()));
         }
         if *revision < newest {
-            found.insert(violation(stream, jid, format!("revision {revision} is told after {newest}")));
+            found.insert(violation(
+                stream,
+                jid,
+                format!("revision {revision} is told after {newest}"),
+            ));
         }
         newest = newest.max(*revision);
     }
@@ -61,21 +66,30 @@ fn check_gaps(
     revisions: &BTreeMap<&str, (u64, &str)>,
     found: &mut BTreeSet<Violation>,
 ) {
-    let (Some((first, _)), Some((last, _))) = (stream.jobs.first(), stream.jobs.last()) else { return };
+    let (Some((first, _)), Some((last, _))) = (stream.jobs.first(), stream.jobs.last()) else {
+        return;
+    };
     let told: BTreeSet<&str> = stream.jobs.iter().map(|(_, jid)| jid.as_str()).collect();
     for (jid, (revision, at)) in revisions {
         if revision > first && revision < last && !told.contains(jid) {
-            let cause = format!("{at} told it at revision {revision}, and it is missing between {first} and {last}");
+            let cause = format!(
+                "{at} told it at revision {revision}, and it is missing between {first} and {last}"
+            );
             found.insert(violation(stream, jid, cause));
         }
     }
-    for operation in facts.operations.iter().filter(|operation| operation.ok && operation.revision > 0) {
+    for operation in
+        facts.operations.iter().filter(|operation| operation.ok && operation.revision > 0)
+    {
         let Some(jid) = jid_of(operation) else { continue };
         // Its entry stands above what was known when it began, and not above its answer.
-        let inside = facts.known.before(operation.begun_ns) >= *first && operation.revision <= *last;
+        let inside =
+            facts.known.before(operation.begun_ns) >= *first && operation.revision <= *last;
         if inside && !told.contains(jid) {
-            let cause =
-                format!("it was acknowledged at revision {}, and it is missing up to {last}", operation.revision);
+            let cause = format!(
+                "it was acknowledged at revision {}, and it is missing up to {last}",
+                operation.revision
+            );
             found.insert(violation(stream, jid, cause));
         }
     }

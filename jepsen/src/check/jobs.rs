@@ -1,5 +1,6 @@
-//! P2: jobs. An acknowledged one is at every consistent read that began later and on every master at the end, under one jid; a
-//! refused one is nowhere and ran nowhere; and all masters hold the same.
+//! P2: jobs. An acknowledged one is at every consistent read that began later and on every master
+//! at the end, under one jid; a refused one is nowhere and ran nowhere; and all masters hold the
+//! same.
 
 use super::reach::Reach;
 use super::starts::{Starts, starts_of};
@@ -38,7 +39,13 @@ pub(super) fn check(jobs: &Jobs<'_>, found: &mut BTreeSet<Violation>) {
 impl<'a> Jobs<'a> {
     pub(super) fn of(facts: &'a Facts<'a>) -> Self {
         let started = starts_of(facts);
-        let mut jobs = Self { facts, asked: BTreeMap::new(), started, reach: Reach::of(facts), held: BTreeMap::new() };
+        let mut jobs = Self {
+            facts,
+            asked: BTreeMap::new(),
+            started,
+            reach: Reach::of(facts),
+            held: BTreeMap::new(),
+        };
         for operation in facts.operations {
             if let Op::Submit { token, job, jid } = &operation.op {
                 jobs.asked.insert(token, Asked { operation, job, jid: jid.as_deref() });
@@ -78,22 +85,34 @@ impl<'a> Jobs<'a> {
             match (asked.jid, asked.operation.ended()) {
                 (Some(jid), _) => self.check_held(token, jid, found),
                 (None, Some(_)) => self.check_refused(token, jids.get(token), found),
-                (None, None) => drop(found.insert(Violation::Unresolved(format!("the submission {token}")))),
+                (None, None) => {
+                    drop(found.insert(Violation::Unresolved(format!("the submission {token}"))))
+                }
             }
         }
     }
 
     fn check_held(&self, token: &str, jid: &str, found: &mut BTreeSet<Violation>) {
         for master in &self.facts.masters {
-            let seen = self.held.get(jid).and_then(|masters| masters.get(master).copied().flatten());
+            let seen =
+                self.held.get(jid).and_then(|masters| masters.get(master).copied().flatten());
             if seen.is_none_or(|seen| seen.token != token) {
-                found.insert(Violation::Lost { what: format!("the job {jid} ({token})"), at: (*master).to_owned() });
+                found.insert(Violation::Lost {
+                    what: format!("the job {jid} ({token})"),
+                    at: (*master).to_owned(),
+                });
             }
         }
     }
 
-    fn check_refused(&self, token: &str, jids: Option<&BTreeSet<String>>, found: &mut BTreeSet<Violation>) {
-        let mut ran = |at: String| found.insert(Violation::RefusedRan { token: token.to_owned(), at });
+    fn check_refused(
+        &self,
+        token: &str,
+        jids: Option<&BTreeSet<String>>,
+        found: &mut BTreeSet<Violation>,
+    ) {
+        let mut ran =
+            |at: String| found.insert(Violation::RefusedRan { token: token.to_owned(), at });
         for jid in jids.into_iter().flatten() {
             ran(format!("the job {jid}"));
         }
@@ -106,7 +125,10 @@ impl<'a> Jobs<'a> {
         for (operation, jid, seen, asked) in self.reads() {
             let acknowledged = asked.operation.ended().is_some_and(|end| end <= operation.begun_ns);
             if seen.is_none() && acknowledged {
-                found.insert(Violation::Lost { what: format!("the job {jid}"), at: super::place(operation) });
+                found.insert(Violation::Lost {
+                    what: format!("the job {jid}"),
+                    at: super::place(operation),
+                });
             }
         }
     }

@@ -1,8 +1,9 @@
-//! P1: decisions on keys. Each key is a register that decisions write and consistent reads read; all of them, and what every
-//! master holds at the end, fit one order.
+//! P1: decisions on keys. Each key is a register that decisions write and consistent reads read;
+//! all of them, and what every master holds at the end, fit one order.
 //!
-//! A key that is not there and one that waits for a decision are one value: a minion whose key was deleted may enrol again at any
-//! time. A decision that changed nothing was answered from what its master had applied, and decides nothing.
+//! A key that is not there and one that waits for a decision are one value: a minion whose key was
+//! deleted may enrol again at any time. A decision that changed nothing was answered from what its
+//! master had applied, and decides nothing.
 
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
@@ -47,16 +48,24 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                     decisions.push(facts.call(operation, Action::Read(vec![stand])));
                     reads.push((operation, state.map_or("absent", String::as_str).to_owned()));
                 }
-                None => drop(found.insert(violation(minion, operation, format!("{state:?}, which is no state")))),
+                None => drop(found.insert(violation(
+                    minion,
+                    operation,
+                    format!("{state:?}, which is no state"),
+                ))),
             }
         }
         let judged = judge(&decisions, Stand::Open);
         if let Some(cause) = judged.unknown {
-            found.insert(Violation::Unresolved(format!("the order of decisions on {minion}: {cause}")));
+            found.insert(Violation::Unresolved(format!(
+                "the order of decisions on {minion}: {cause}"
+            )));
         }
         for misfit in judged.misfits {
             // A write always fits: whatever was there, it sets the register.
-            let Some((operation, state)) = misfit.call.checked_sub(writes).and_then(|read| reads.get(read)) else {
+            let Some((operation, state)) =
+                misfit.call.checked_sub(writes).and_then(|read| reads.get(read))
+            else {
                 continue;
             };
             let cause = format!("{state}, which may be {:?} only", misfit.may_be);
@@ -90,7 +99,9 @@ pub(super) fn decisions_of<'a>(
 }
 
 /// Consistent reads of the keys, and what masters hold at the end.
-fn reads_of<'a>(facts: &Facts<'a>) -> impl Iterator<Item = (&'a Operation, &'a BTreeMap<String, String>)> {
+fn reads_of<'a>(
+    facts: &Facts<'a>,
+) -> impl Iterator<Item = (&'a Operation, &'a BTreeMap<String, String>)> {
     facts.operations.iter().filter(|operation| operation.ok).filter_map(|operation| {
         let (Op::ReadKeys { keys } | Op::FinalKeys { keys }) = &operation.op else { return None };
         Some((operation, keys))

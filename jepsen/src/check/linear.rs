@@ -1,22 +1,27 @@
-//! Whether the reads and writes of one register fit one order: a just-in-time linearizability checker that knows revisions.
+//! Whether the reads and writes of one register fit one order: a just-in-time linearizability
+//! checker that knows revisions.
 //!
-//! Time runs from call to return. Between two returns nothing is decided; when an operation returns it must have taken effect, so
-//! each configuration (which of the open operations have taken effect, and the value that came of it) is carried on by every
-//! order of open writes that brings it in just then (Lowe's just-in-time linearization). Reads change nothing, so one that fits is
+//! Time runs from call to return. Between two returns nothing is decided; when an operation returns
+//! it must have taken effect, so each configuration (which of the open operations have taken
+//! effect, and the value that came of it) is carried on by every order of open writes that brings
+//! it in just then (Lowe's just-in-time linearization). Reads change nothing, so one that fits is
 //! brought in at once. A write whose outcome is unknown stays open for ever.
 //!
-//! It is brought in only where a read needs it, because it may as well come later; and of two configurations that differ in such a
-//! write only, the one that has it still to come is kept.
+//! It is brought in only where a read needs it, because it may as well come later; and of two
+//! configurations that differ in such a write only, the one that has it still to come is kept.
 //!
-//! Revisions shorten the search: an operation's entry stands above everything that was acknowledged before it began and not
-//! above the revision of its own answer. Where these bounds order two operations, no other order is tried. Without revisions
-//! (`above` 0, `upto` the largest number) the verdict is that of plain linearizability.
+//! Revisions shorten the search: an operation's entry stands above everything that was acknowledged
+//! before it began and not above the revision of its own answer. Where these bounds order two
+//! operations, no other order is tried. Without revisions (`above` 0, `upto` the largest number)
+//! the verdict is that of plain linearizability.
 //!
-//! **It refuses** to guess: with more configurations than [`CONFIGURATIONS_MAX`] the answer is [`Judged::unknown`].
+//! **It refuses** to guess: with more configurations than [`CONFIGURATIONS_MAX`] the answer is
+//! [`Judged::unknown`].
 
 use std::collections::BTreeSet;
 
-/// Configurations at one moment. A dozen clients on one register make hundreds; far above that the search takes too long.
+/// Configurations at one moment. A dozen clients on one register make hundreds; far above that the
+/// search takes too long.
 pub const CONFIGURATIONS_MAX: usize = 20_000;
 
 /// Operations that are open at one time: one bit each.
@@ -64,7 +69,8 @@ pub struct Judged<V> {
     pub unknown: Option<String>,
 }
 
-/// One way in which everything up to now may have happened: the open operations that have taken effect, as bits, and the value.
+/// One way in which everything up to now may have happened: the open operations that have taken
+/// effect, as bits, and the value.
 type Configuration<V> = (u128, V);
 
 /// An open operation: its bit, and its place in the calls.
@@ -107,7 +113,8 @@ pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> Judged<V> {
     judged
 }
 
-/// Begins and ends in the order of time. Where both fall on one moment the begin comes first: their order is unknown, so the two overlap.
+/// Begins and ends in the order of time. Where both fall on one moment the begin comes first: their
+/// order is unknown, so the two overlap.
 fn moments<V>(calls: &[Call<V>]) -> Vec<(u64, bool, usize)> {
     let mut moments = Vec::with_capacity(2 * calls.len());
     for (number, call) in calls.iter().enumerate() {
@@ -138,8 +145,9 @@ impl<V: Clone + Ord> Search<'_, V> {
         Ok(())
     }
 
-    /// Brings `call` in everywhere. Gives the values that the register may have had, if it fits nowhere. A write fits whatever
-    /// was there; if a bad read beside it keeps it out by its revision, that read is what is found.
+    /// Brings `call` in everywhere. Gives the values that the register may have had, if it fits
+    /// nowhere. A write fits whatever was there; if a bad read beside it keeps it out by its
+    /// revision, that read is what is found.
     fn end(&mut self, call: usize) -> Result<Option<BTreeSet<V>>, String> {
         let is_write = matches!(self.calls[call].action, Action::Write(_));
         let open = if is_write { &self.writes } else { &self.reads };
@@ -160,12 +168,17 @@ impl<V: Clone + Ord> Search<'_, V> {
         Ok(None)
     }
 
-    /// Leaves out every configuration that has used up a write without an end, where another one has the same without it.
+    /// Leaves out every configuration that has used up a write without an end, where another one
+    /// has the same without it.
     fn without_the_worse(&self, all: BTreeSet<Configuration<V>>) -> BTreeSet<Configuration<V>> {
-        let used = |done: u128| self.unheard.iter().map(|(bit, _)| *bit).filter(move |bit| done & bit != 0);
-        let is_worse =
-            |(done, value): &Configuration<V>| used(*done).any(|bit| all.contains(&(done & !bit, value.clone())));
-        let worse: Vec<Configuration<V>> = all.iter().filter(|one| is_worse(one)).cloned().collect();
+        let used = |done: u128| {
+            self.unheard.iter().map(|(bit, _)| *bit).filter(move |bit| done & bit != 0)
+        };
+        let is_worse = |(done, value): &Configuration<V>| {
+            used(*done).any(|bit| all.contains(&(done & !bit, value.clone())))
+        };
+        let worse: Vec<Configuration<V>> =
+            all.iter().filter(|one| is_worse(one)).cloned().collect();
         let mut left = all;
         for one in &worse {
             left.remove(one);
@@ -174,7 +187,12 @@ impl<V: Clone + Ord> Search<'_, V> {
     }
 
     /// Every configuration in which `call` has just come in, its bit given back.
-    fn carried_on(&self, call: usize, bit: u128, bounded: bool) -> Result<BTreeSet<Configuration<V>>, String> {
+    fn carried_on(
+        &self,
+        call: usize,
+        bit: u128,
+        bounded: bool,
+    ) -> Result<BTreeSet<Configuration<V>>, String> {
         let mut seen = BTreeSet::new();
         let mut next = BTreeSet::new();
         let mut left: Vec<Configuration<V>> = self.configurations.iter().cloned().collect();
@@ -187,7 +205,9 @@ impl<V: Clone + Ord> Search<'_, V> {
                 self.step(done, bounded, &useful, &mut left);
             }
             if seen.len() + next.len() > CONFIGURATIONS_MAX {
-                return Err(format!("more than {CONFIGURATIONS_MAX} orders are possible beside call {call}"));
+                return Err(format!(
+                    "more than {CONFIGURATIONS_MAX} orders are possible beside call {call}"
+                ));
             }
         }
         Ok(next)
@@ -239,8 +259,8 @@ impl<V: Clone + Ord> Search<'_, V> {
         }
     }
 
-    /// What `call` must wait for by its revision: anything that waits and stands at or below what `call` stands above. Two reads of
-    /// one revision have no order.
+    /// What `call` must wait for by its revision: anything that waits and stands at or below what
+    /// `call` stands above. Two reads of one revision have no order.
     fn may_come(&self, earliest: Earliest, call: usize) -> bool {
         let above = self.calls[call].above;
         match self.calls[call].action {

@@ -1,4 +1,5 @@
-//! Lists: planted anomalies are found by their names, and small random histories are judged as a search of all orders judges them.
+//! Lists: planted anomalies are found by their names, and small random histories are judged as a
+//! search of all orders judges them.
 
 use super::{Violation, check};
 use rand::seq::IndexedRandom;
@@ -22,7 +23,14 @@ fn lists(of: &[(&str, &[u64])]) -> Lists {
 fn append(element: u64, to: &[&str], begun_ns: u64, ended_ns: i64) -> Operation {
     let lists = to.iter().map(|list| (*list).to_owned()).collect();
     let op = Op::Append { round: 1, element, lists, jid: None };
-    Operation { process: "lists".into(), op, ok: ended_ns != NEVER, revision: 0, begun_ns, ended_ns }
+    Operation {
+        process: "lists".into(),
+        op,
+        ok: ended_ns != NEVER,
+        revision: 0,
+        begun_ns,
+        ended_ns,
+    }
 }
 
 fn read(found: Lists, begun_ns: u64, ended_ns: i64) -> Operation {
@@ -32,15 +40,26 @@ fn read(found: Lists, begun_ns: u64, ended_ns: i64) -> Operation {
 
 fn last(master: &str, found: Lists) -> Operation {
     let op = Op::FinalLists { round: 1, lists: found };
-    Operation { process: master.into(), op, ok: true, revision: 0, begun_ns: 1_000_000, ended_ns: 1_000_000 }
+    Operation {
+        process: master.into(),
+        op,
+        ok: true,
+        revision: 0,
+        begun_ns: 1_000_000,
+        ended_ns: 1_000_000,
+    }
 }
 
-/// What is found about lists, and about nothing else: these histories have no faults, no keys and no phases.
+/// What is found about lists, and about nothing else: these histories have no faults, no keys and
+/// no phases.
 fn found(history: &[Operation]) -> Vec<Violation> {
     let is_of_lists = |violation: &Violation| {
         matches!(
             violation,
-            Violation::Lists { .. } | Violation::Lost { .. } | Violation::RefusedRan { .. } | Violation::Unresolved(_)
+            Violation::Lists { .. }
+                | Violation::Lost { .. }
+                | Violation::RefusedRan { .. }
+                | Violation::Unresolved(_)
         )
     };
     check(history).into_iter().filter(is_of_lists).collect()
@@ -92,7 +111,8 @@ fn a_read_of_half_a_command_is_found() {
 
 #[test]
 fn information_that_runs_in_a_circle_is_found() {
-    // The first read has 1 and not 2, the second one 2 and not 1: no order of the two appends shows both.
+    // The first read has 1 and not 2, the second one 2 and not 1: no order of the two appends shows
+    // both.
     let history = [
         append(1, &["a"], 1, 9),
         append(2, &["b"], 1, 9),
@@ -108,10 +128,16 @@ fn information_that_runs_in_a_circle_is_found() {
 fn an_append_that_is_lost_on_one_master_or_everywhere_is_found() {
     let mut history = vec![append(1, &["a"], 1, 2), append(2, &["a"], 3, 4)];
     history.extend([last("m1", lists(&[("a", &[1, 2])])), last("m2", lists(&[("a", &[1])]))]);
-    let lost: Vec<Violation> =
-        found(&history).into_iter().filter(|found| matches!(found, Violation::Lost { .. })).collect();
-    assert!(matches!(lost.as_slice(), [Violation::Lost { at, .. }] if at.contains("m2")), "{lost:?}");
-    let gone = [append(1, &["a"], 1, 2), append(2, &["a"], 3, 4), read(lists(&[("a", &[2])]), 5, 6)];
+    let lost: Vec<Violation> = found(&history)
+        .into_iter()
+        .filter(|found| matches!(found, Violation::Lost { .. }))
+        .collect();
+    assert!(
+        matches!(lost.as_slice(), [Violation::Lost { at, .. }] if at.contains("m2")),
+        "{lost:?}"
+    );
+    let gone =
+        [append(1, &["a"], 1, 2), append(2, &["a"], 3, 4), read(lists(&[("a", &[2])]), 5, 6)];
     assert!(!found(&gone).is_empty(), "an acknowledged element is in no read");
 }
 
@@ -177,7 +203,8 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
         let element = number as u64 + 1;
         let ended = ended as i64;
         if writes {
-            let to: &[&str] = [&["a"][..], &["b"], &["a", "b"]].choose(rng).copied().unwrap_or(&["a"]);
+            let to: &[&str] =
+                [&["a"][..], &["b"], &["a", "b"]].choose(rng).copied().unwrap_or(&["a"]);
             for list in to {
                 state.entry((*list).to_owned()).or_default().push(element);
             }
@@ -192,8 +219,9 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
 
 /// Changes one read: an element is missing, or two have changed places.
 fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
-    let reads: Vec<usize> =
-        (0..history.len()).filter(|number| matches!(history[*number].op, Op::ReadLists { .. })).collect();
+    let reads: Vec<usize> = (0..history.len())
+        .filter(|number| matches!(history[*number].op, Op::ReadLists { .. }))
+        .collect();
     let Some(number) = reads.choose(rng) else { return };
     let Op::ReadLists { lists, .. } = &mut history[*number].op else { return };
     let names: Vec<String> = lists.keys().cloned().collect();
@@ -222,8 +250,12 @@ fn their_verdict(history: &[Operation]) -> bool {
         moments.push((operation.ended().expect("heard of"), true, number, action));
     }
     moments.sort_by_key(|(at, end, ..)| (*at, *end));
-    let action = |(_, end, number, action)| (number, if end { Theirs::Response(action) } else { Theirs::Call(action) });
-    WGLChecker::<Round>::is_linearizable(History::from_actions(moments.into_iter().map(action).collect()))
+    let action = |(_, end, number, action)| {
+        (number, if end { Theirs::Response(action) } else { Theirs::Call(action) })
+    };
+    WGLChecker::<Round>::is_linearizable(History::from_actions(
+        moments.into_iter().map(action).collect(),
+    ))
 }
 
 #[test]
@@ -240,5 +272,8 @@ fn lists_are_judged_as_a_search_of_all_orders_judges_them() {
         assert_eq!(ours.is_empty(), theirs, "seed {seed}: {ours:?} {history:#?}");
         impossible += u64::from(!theirs);
     }
-    assert!(impossible > HISTORIES / 4, "{impossible} of {HISTORIES} were impossible: too few to say anything");
+    assert!(
+        impossible > HISTORIES / 4,
+        "{impossible} of {HISTORIES} were impossible: too few to say anything"
+    );
 }

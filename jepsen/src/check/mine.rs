@@ -1,4 +1,5 @@
-//! P6: the mine. Every minion's value is a number that one client lets rise, so older and newer compare.
+//! P6: the mine. Every minion's value is a number that one client lets rise, so older and newer
+//! compare.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
@@ -21,7 +22,14 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             for (minion, sends) in &sends {
                 let (least, most) = bounds(Some(sends), operation);
                 let counter = counters.get(*minion).copied().unwrap_or_default();
-                check_value(minion, &format!("{}, at the end", operation.process), counter, least, most, found);
+                check_value(
+                    minion,
+                    &format!("{}, at the end", operation.process),
+                    counter,
+                    least,
+                    most,
+                    found,
+                );
             }
         }
     }
@@ -29,10 +37,13 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     check_revisions(facts, found);
 }
 
-/// A revision has one state: no read shows less than another one did at the same revision or an earlier one.
+/// A revision has one state: no read shows less than another one did at the same revision or an
+/// earlier one.
 fn check_revisions(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut reads = Vec::new();
-    for operation in facts.operations.iter().filter(|operation| operation.ok && operation.revision > 0) {
+    for operation in
+        facts.operations.iter().filter(|operation| operation.ok && operation.revision > 0)
+    {
         if let Op::ReadMine { minion, counter, .. } = &operation.op {
             reads.push((operation, minion, counter.unwrap_or_default()));
         }
@@ -42,7 +53,8 @@ fn check_revisions(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     for (read, minion, value) in reads {
         let held = newest.entry(minion).or_default();
         if value < *held {
-            let cause = format!("{value}, and revision {}, which it names, has {held}", read.revision);
+            let cause =
+                format!("{value}, and revision {}, which it names, has {held}", read.revision);
             found.insert(Violation::Mine { minion: minion.clone(), at: super::place(read), cause });
         }
         *held = value.max(*held);
@@ -61,8 +73,8 @@ fn sends_of<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Sends<'a>> {
     sends
 }
 
-/// The smallest and the largest value that `read` may show: the newest that was committed before it began, and the newest
-/// that the client had begun to send when it ended.
+/// The smallest and the largest value that `read` may show: the newest that was committed before it
+/// began, and the newest that the client had begun to send when it ended.
 fn bounds(sends: Option<&Sends<'_>>, read: &Operation) -> (u64, u64) {
     let sends = || sends.into_iter().flatten();
     let over = |send: &Operation| send.ok && send.ended().is_some_and(|end| end <= read.begun_ns);
@@ -72,7 +84,14 @@ fn bounds(sends: Option<&Sends<'_>>, read: &Operation) -> (u64, u64) {
     (least.unwrap_or_default(), most.unwrap_or_default())
 }
 
-fn check_value(minion: &str, at: &str, value: u64, least: u64, most: u64, found: &mut BTreeSet<Violation>) {
+fn check_value(
+    minion: &str,
+    at: &str,
+    value: u64,
+    least: u64,
+    most: u64,
+    found: &mut BTreeSet<Violation>,
+) {
     if value < least || value > most {
         let cause = format!("{value}, which must be from {least} to {most}");
         found.insert(Violation::Mine { minion: minion.to_owned(), at: at.to_owned(), cause });

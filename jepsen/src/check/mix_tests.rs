@@ -1,4 +1,5 @@
-//! The checkers of the mixes find what they are for: a good history passes, and each doctored one is found out.
+//! The checkers of the mixes find what they are for: a good history passes, and each doctored one
+//! is found out.
 
 use super::sets::shape;
 use super::{FRESH_WITHIN, Violation, check};
@@ -17,10 +18,23 @@ fn operation(process: &str, op: Op, revision: u64, begun_s: u64, ended_s: u64) -
 }
 
 fn set(value: u64, revision: u64, begun_s: u64) -> Operation {
-    operation("writer", Op::SetRegister { register: "r".into(), value }, revision, begun_s, begun_s + 1)
+    operation(
+        "writer",
+        Op::SetRegister { register: "r".into(), value },
+        revision,
+        begun_s,
+        begun_s + 1,
+    )
 }
 
-fn read(process: &str, mode: ReadMode, at_least: u64, value: u64, revision: u64, begun_s: u64) -> Operation {
+fn read(
+    process: &str,
+    mode: ReadMode,
+    at_least: u64,
+    value: u64,
+    revision: u64,
+    begun_s: u64,
+) -> Operation {
     let values = BTreeMap::from([("r".to_owned(), value)]);
     let op = Op::ReadRegisters { mode, at_least, stale: false, values };
     operation(process, op, revision, begun_s, begun_s + 1)
@@ -31,7 +45,13 @@ fn decide(minion: &str, decision: &str, revision: u64, begun_s: u64) -> Operatio
     operation("keys", op, revision, begun_s, begun_s + 1)
 }
 
-fn authenticate(minion: &str, master: &str, apart: bool, accepted: bool, begun_s: u64) -> Operation {
+fn authenticate(
+    minion: &str,
+    master: &str,
+    apart: bool,
+    accepted: bool,
+    begun_s: u64,
+) -> Operation {
     let op = Op::Authenticate { minion: minion.into(), master: master.into(), apart, accepted };
     operation("prover", op, 0, begun_s, begun_s + 1)
 }
@@ -47,7 +67,12 @@ fn stream(master: &str, jobs: &[(u64, &str)]) -> Operation {
 }
 
 fn appended(jid: &str, revision: u64, begun_s: u64) -> Operation {
-    let op = Op::Append { round: 9, element: revision, lists: BTreeSet::from(["a".into()]), jid: Some(jid.to_owned()) };
+    let op = Op::Append {
+        round: 9,
+        element: revision,
+        lists: BTreeSet::from(["a".into()]),
+        jid: Some(jid.to_owned()),
+    };
     operation("lists", op, revision, begun_s, begun_s + 1)
 }
 
@@ -83,7 +108,13 @@ fn good() -> Vec<Operation> {
         stream("m2", &[(62, "j2"), (64, "j3")]),
     ];
     for master in MASTERS {
-        history.push(operation(master, Op::FinalKeys { keys: keys(&["x", "e1", "e2", "e3"]) }, 0, 100, 100));
+        history.push(operation(
+            master,
+            Op::FinalKeys { keys: keys(&["x", "e1", "e2", "e3"]) },
+            0,
+            100,
+            100,
+        ));
         let values = BTreeMap::from([("r".to_owned(), 2)]);
         history.push(operation(master, Op::FinalRegisters { values }, 0, 100, 100));
         let lists = BTreeMap::from([("a".to_owned(), vec![60, 62, 64])]);
@@ -167,8 +198,15 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
         is_register("revision 21, and 22 was handed in"),
     );
     let late = 8 + FRESH_WITHIN.as_secs();
-    assert_found(&added([read("local", ReadMode::Local, 0, 1, 15, late)]), is_register("it is not called old"));
-    assert_eq!(added([read("local", ReadMode::Local, 0, 1, 15, late - 2)]), [], "it is not that old");
+    assert_found(
+        &added([read("local", ReadMode::Local, 0, 1, 15, late)]),
+        is_register("it is not called old"),
+    );
+    assert_eq!(
+        added([read("local", ReadMode::Local, 0, 1, 15, late - 2)]),
+        [],
+        "it is not that old"
+    );
     let mut told = read("local", ReadMode::Local, 0, 1, 15, late);
     if let Op::ReadRegisters { stale, .. } = &mut told.op {
         *stale = true;
@@ -178,10 +216,19 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
 
 #[test]
 fn a_relaxed_read_is_held_to_the_state_of_its_revision() {
-    assert_found(&added([read("local", ReadMode::Local, 0, 1, 20, 8)]), is_register("20, which it names, has 2"));
-    assert_found(&added([read("local", ReadMode::Local, 0, 2, 15, 8)]), is_register("15, which it names, has 2"));
+    assert_found(
+        &added([read("local", ReadMode::Local, 0, 1, 20, 8)]),
+        is_register("20, which it names, has 2"),
+    );
+    assert_found(
+        &added([read("local", ReadMode::Local, 0, 2, 15, 8)]),
+        is_register("15, which it names, has 2"),
+    );
     for mode in [ReadMode::Local, ReadMode::Session] {
-        assert_found(&added([read("other", mode, 0, 7, 70, 70)]), is_register("which no client wrote"));
+        assert_found(
+            &added([read("other", mode, 0, 7, 70, 70)]),
+            is_register("which no client wrote"),
+        );
     }
 }
 
@@ -189,7 +236,13 @@ fn a_relaxed_read_is_held_to_the_state_of_its_revision() {
 fn a_read_of_the_mine_is_held_to_the_state_of_its_revision() {
     let send = operation("mine", Op::MineSend { minion: "x".into(), counter: 1 }, 0, 70, 71);
     let read = |process, counter, revision| {
-        operation(process, Op::ReadMine { minion: "x".into(), consistent: false, counter }, revision, 72, 73)
+        operation(
+            process,
+            Op::ReadMine { minion: "x".into(), consistent: false, counter },
+            revision,
+            72,
+            73,
+        )
     };
     assert_eq!(added([send.clone(), read("one", Some(1), 70), read("other", None, 69)]), []);
     let found = added([send, read("one", Some(1), 70), read("other", None, 70)]);
@@ -200,12 +253,17 @@ fn a_read_of_the_mine_is_held_to_the_state_of_its_revision() {
 fn a_list_is_held_to_the_state_of_its_revision() {
     let op = Op::ReadLists { round: 9, lists: BTreeMap::from([("a".to_owned(), vec![60])]) };
     assert_eq!(added([operation("reads", op.clone(), 61, 52, 53)]), []);
-    assert_found(&added([operation("reads", op, 62, 52, 53)]), |found| matches!(found, Violation::Lost { .. }));
+    assert_found(&added([operation("reads", op, 62, 52, 53)]), |found| {
+        matches!(found, Violation::Lost { .. })
+    });
 }
 
 #[test]
 fn a_value_from_the_future_is_found() {
-    assert_found(&added([read("local", ReadMode::Local, 0, 2, 9, 3)]), is_register("whose write began later"));
+    assert_found(
+        &added([read("local", ReadMode::Local, 0, 2, 9, 3)]),
+        is_register("whose write began later"),
+    );
     assert_found(
         &added([read("local", ReadMode::Local, 0, 2, 11, 8)]),
         is_register("its write began when 11 was known"),
@@ -218,7 +276,11 @@ fn a_session_after_a_reject_and_none_after_an_accept_are_found() {
     assert_found(&added([authenticate("x", "m1", false, true, 28)]), is("was let in"));
     assert_found(&added([authenticate("x", "m1", false, false, 22)]), is("was turned away"));
     assert_found(&added([authenticate("ghost", "m3", true, true, 28)]), is("was never accepted"));
-    assert_eq!(added([authenticate("x", "m1", false, true, 24)]), [], "beside the decision it may be either");
+    assert_eq!(
+        added([authenticate("x", "m1", false, true, 24)]),
+        [],
+        "beside the decision it may be either"
+    );
 }
 
 #[test]
@@ -260,18 +322,30 @@ fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
     // An acknowledged job that no stream told.
     let history: Vec<Operation> =
         good().into_iter().filter(|operation| !matches!(operation.op, Op::Stream { .. })).collect();
-    let gap = history.into_iter().chain([stream("m1", &[(60, "j1"), (64, "j3")])]).collect::<Vec<_>>();
+    let gap =
+        history.into_iter().chain([stream("m1", &[(60, "j1"), (64, "j3")])]).collect::<Vec<_>>();
     assert_found(&check(&gap), is("it was acknowledged at revision 62"));
 }
 
 #[test]
 fn masters_that_end_with_different_registers_or_lists_are_found() {
     let found = doctored(|operation| match &mut operation.op {
-        Op::FinalRegisters { values } if operation.process == "m3" => drop(values.insert("r".into(), 1)),
+        Op::FinalRegisters { values } if operation.process == "m3" => {
+            drop(values.insert("r".into(), 1))
+        }
         Op::FinalLists { lists, .. } if operation.process == "m3" => drop(lists.remove("a")),
         _ => {}
     });
-    assert_found(&found, |found| matches!(found, Violation::Differs { what, .. } if what == "the registers"));
-    assert_found(&found, |found| matches!(found, Violation::Differs { what, .. } if what.contains("round 9")));
-    assert_found(&found, |found| matches!(found, Violation::Lost { what, .. } if what.contains("element 60")));
+    assert_found(
+        &found,
+        |found| matches!(found, Violation::Differs { what, .. } if what == "the registers"),
+    );
+    assert_found(
+        &found,
+        |found| matches!(found, Violation::Differs { what, .. } if what.contains("round 9")),
+    );
+    assert_found(
+        &found,
+        |found| matches!(found, Violation::Lost { what, .. } if what.contains("element 60")),
+    );
 }

@@ -21,10 +21,11 @@
 //! | P17 | `batches` | no batched job ran on more minions at one time than its size allows |
 //! | | `run` | every fault was seen, enough of every kind was carried out, every process that died came up again |
 //!
-//! Orders are searched for by [`linear`]; everything that masters hold at the end is compared between them.
+//! Orders are searched for by [`linear`]; everything that masters hold at the end is compared
+//! between them.
 //!
-//! An outcome that stayed unknown is [`Violation::Unresolved`], and a run that showed nothing is [`Violation::Empty`]; neither is
-//! a pass.
+//! An outcome that stayed unknown is [`Violation::Unresolved`], and a run that showed nothing is
+//! [`Violation::Empty`]; neither is a pass.
 
 mod append;
 pub mod availability;
@@ -219,24 +220,48 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lost { what, at } => write!(f, "{what} was acknowledged and is missing at {at}"),
-            Self::SubmittedTwice { token, jids } => write!(f, "the submission {token} has the jobs {jids:?}"),
-            Self::RefusedRan { token, at } => write!(f, "the submission {token} was refused and was seen at {at}"),
-            Self::StartedTwice { token, minion, times } => write!(f, "{minion} started {token} {times} times"),
-            Self::StartedUnasked { token, minion } => write!(f, "{minion} started {token}, which was not meant for it"),
+            Self::SubmittedTwice { token, jids } => {
+                write!(f, "the submission {token} has the jobs {jids:?}")
+            }
+            Self::RefusedRan { token, at } => {
+                write!(f, "the submission {token} was refused and was seen at {at}")
+            }
+            Self::StartedTwice { token, minion, times } => {
+                write!(f, "{minion} started {token} {times} times")
+            }
+            Self::StartedUnasked { token, minion } => {
+                write!(f, "{minion} started {token}, which was not meant for it")
+            }
             Self::Overlap(overlap) => write!(f, "{overlap}"),
-            Self::Outcome { jid, minion, at, cause } => write!(f, "{minion} in {jid} at {at}: {cause}"),
+            Self::Outcome { jid, minion, at, cause } => {
+                write!(f, "{minion} in {jid} at {at}: {cause}")
+            }
             Self::Key { minion, at, cause } => write!(f, "the key of {minion} at {at}: {cause}"),
             Self::Mine { minion, at, cause } => write!(f, "the mine of {minion} at {at}: {cause}"),
-            Self::Register { register, at, cause } => write!(f, "the register {register} at {at}: {cause}"),
+            Self::Register { register, at, cause } => {
+                write!(f, "the register {register} at {at}: {cause}")
+            }
             Self::Adrift { minion, since_ms } => {
-                write!(f, "{minion} works through no master since {since_ms} ms, and everything has healed")
+                write!(
+                    f,
+                    "{minion} works through no master since {since_ms} ms, \
+                     and everything has healed"
+                )
             }
             Self::Authenticated { minion, at, cause } => write!(f, "{minion} at {at} {cause}"),
-            Self::Lists { round, anomaly, cause } => write!(f, "the lists of round {round} show {anomaly}: {cause}"),
+            Self::Lists { round, anomaly, cause } => {
+                write!(f, "the lists of round {round} show {anomaly}: {cause}")
+            }
             Self::Event { jid, at, cause } => write!(f, "the job {jid} in {at}: {cause}"),
-            Self::Differs { what, masters } => write!(f, "the masters disagree about {what}: {masters}"),
-            Self::OutOfOrder { earlier, later } => write!(f, "{later} began after {earlier} was acknowledged"),
-            Self::RanCorrupt { master, cause } => write!(f, "{master} went on running on corrupt data: {cause}"),
+            Self::Differs { what, masters } => {
+                write!(f, "the masters disagree about {what}: {masters}")
+            }
+            Self::OutOfOrder { earlier, later } => {
+                write!(f, "{later} began after {earlier} was acknowledged")
+            }
+            Self::RanCorrupt { master, cause } => {
+                write!(f, "{master} went on running on corrupt data: {cause}")
+            }
             Self::NotUp { member, cause } => write!(f, "{member} did not come up: {cause}"),
             Self::Unresolved(what) => write!(f, "the outcome of {what} stayed unknown"),
             Self::Empty(cause) => write!(f, "the run shows too little: {cause}"),
@@ -248,9 +273,13 @@ impl Violation {
     /// Names that stand in the operations which it is about: a minion, a job, a register.
     pub fn about(&self) -> Vec<&str> {
         match self {
-            Self::SubmittedTwice { token, jids } => jids.iter().map(String::as_str).chain([token.as_str()]).collect(),
+            Self::SubmittedTwice { token, jids } => {
+                jids.iter().map(String::as_str).chain([token.as_str()]).collect()
+            }
             Self::RefusedRan { token, .. } => vec![token],
-            Self::StartedTwice { token, minion, .. } | Self::StartedUnasked { token, minion } => vec![token, minion],
+            Self::StartedTwice { token, minion, .. } | Self::StartedUnasked { token, minion } => {
+                vec![token, minion]
+            }
             Self::Overlap(overlap) => vec![&overlap.job],
             Self::Outcome { jid, minion, .. } => vec![jid, minion],
             Self::Key { minion, .. }
@@ -261,8 +290,12 @@ impl Violation {
             Self::Event { jid, .. } => vec![jid],
             Self::RanCorrupt { master: member, .. } | Self::NotUp { member, .. } => vec![member],
             // These describe their subject in free text: pick the names out of it.
-            Self::Lost { what, .. } | Self::Differs { what, .. } | Self::Unresolved(what) => names_in(what),
-            Self::OutOfOrder { earlier, later } => names_in(earlier).into_iter().chain(names_in(later)).collect(),
+            Self::Lost { what, .. } | Self::Differs { what, .. } | Self::Unresolved(what) => {
+                names_in(what)
+            }
+            Self::OutOfOrder { earlier, later } => {
+                names_in(earlier).into_iter().chain(names_in(later)).collect()
+            }
             Self::Lists { cause, .. } => names_in(cause),
             Self::Empty(_) => Vec::new(),
         }
@@ -290,7 +323,9 @@ pub enum Verdict {
 impl Verdict {
     /// The judgement that follows from what was found.
     pub fn of(violations: &[Violation]) -> Self {
-        let unknown = |violation: &Violation| matches!(violation, Violation::Unresolved(_) | Violation::Empty(_));
+        let unknown = |violation: &Violation| {
+            matches!(violation, Violation::Unresolved(_) | Violation::Empty(_))
+        };
         match violations {
             [] => Self::Pass,
             some if some.iter().all(unknown) => Self::Unknown,
@@ -319,7 +354,11 @@ impl<'a> Facts<'a> {
                 facts.masters.insert(&operation.process);
             } else if let Op::Strike { victims, .. } = &operation.op {
                 for victim in victims {
-                    facts.hurt.entry(victim).or_default().push(operation.ended().unwrap_or(u64::MAX));
+                    facts
+                        .hurt
+                        .entry(victim)
+                        .or_default()
+                        .push(operation.ended().unwrap_or(u64::MAX));
                 }
             }
         }
@@ -333,7 +372,8 @@ impl<'a> Facts<'a> {
 
     /// An operation on a register: when it was open, and between which revisions it stands.
     fn call<V>(&self, operation: &Operation, action: Action<V>) -> Call<V> {
-        let upto = if operation.ok && operation.revision > 0 { operation.revision } else { u64::MAX };
+        let upto =
+            if operation.ok && operation.revision > 0 { operation.revision } else { u64::MAX };
         let begun_ns = operation.begun_ns;
         let ended_ns = operation.ended();
         Call { action, begun_ns, ended_ns, above: self.known.before(begun_ns), upto }
@@ -350,7 +390,11 @@ pub(crate) fn place(operation: &Operation) -> String {
 }
 
 /// All masters hold the same.
-fn agree<V: fmt::Debug + PartialEq>(what: &str, held: &BTreeMap<&str, V>, found: &mut BTreeSet<Violation>) {
+fn agree<V: fmt::Debug + PartialEq>(
+    what: &str,
+    held: &BTreeMap<&str, V>,
+    found: &mut BTreeSet<Violation>,
+) {
     let mut values = held.values();
     let first = values.next();
     if values.any(|value| Some(value) != first) {

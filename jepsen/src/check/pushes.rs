@@ -1,4 +1,5 @@
-//! P12: every acknowledged revision of files is on every master at the end, and no read shows files of another push in it.
+//! P12: every acknowledged revision of files is on every master at the end, and no read shows files
+//! of another push in it.
 
 use super::{Facts, Violation};
 use saltern_history::Op;

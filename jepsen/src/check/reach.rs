@@ -1,8 +1,9 @@
-//! P7, and what P5 asks of it: whom faults kept away from whom, and when. At the end, when everything has healed, every minion that
-//! ever worked works through a master again.
+//! P7, and what P5 asks of it: whom faults kept away from whom, and when. At the end, when
+//! everything has healed, every minion that ever worked works through a master again.
 //!
-//! A strike concerns a minion if it names the minion or the master that it worked through, if it took the majority, or if its effect is
-//! unknown: it names no victim, or the history does not tell where the minion worked.
+//! A strike concerns a minion if it names the minion or the master that it worked through, if it
+//! took the majority, or if its effect is unknown: it names no victim, or the history does not tell
+//! where the minion worked.
 
 use super::{Facts, Violation};
 use saltern_history::Op;
@@ -40,12 +41,22 @@ impl<'a> Reach<'a> {
         let mut reach = Self { strikes: Vec::new(), works: BTreeMap::new() };
         for operation in facts.operations {
             if let Op::Works { minion, master } = &operation.op {
-                reach.works.entry(minion).or_default().push((operation.begun_ns, master.as_deref()));
+                reach
+                    .works
+                    .entry(minion)
+                    .or_default()
+                    .push((operation.begun_ns, master.as_deref()));
             } else if let Op::Strike { victims, .. } = &operation.op {
-                let masters = facts.masters.iter().filter(|master| victims.contains(**master)).count();
+                let masters =
+                    facts.masters.iter().filter(|master| victims.contains(**master)).count();
                 let hits_all = victims.is_empty() || 2 * masters >= facts.masters.len();
                 let ended_ns = operation.ended().unwrap_or(u64::MAX);
-                reach.strikes.push(Strike { begun_ns: operation.begun_ns, ended_ns, victims, hits_all });
+                reach.strikes.push(Strike {
+                    begun_ns: operation.begun_ns,
+                    ended_ns,
+                    victims,
+                    hits_all,
+                });
             }
         }
         reach.strikes.sort_by_key(|strike| strike.begun_ns);
@@ -101,9 +112,11 @@ mod tests {
     /// A pure job for one minion, submitted after 10 s with a minute to live, that ended so.
     fn history(expired: bool, more: impl IntoIterator<Item = Operation>) -> Vec<Operation> {
         let minions = BTreeSet::from(["a".to_owned()]);
-        let job = JobAsked { pure: true, minions: minions.clone(), expect: "x".into(), ttl_ms: 60_000 };
+        let job =
+            JobAsked { pure: true, minions: minions.clone(), expect: "x".into(), ttl_ms: 60_000 };
         let submitted = Op::Submit { token: "t".into(), job, jid: Some("7".into()) };
-        let mut history = vec![at("nemesis", Op::Phase { phase: "faults".into() }, 0, 0), works(Some("m1"), 1)];
+        let mut history =
+            vec![at("nemesis", Op::Phase { phase: "faults".into() }, 0, 0), works(Some("m1"), 1)];
         history.extend([at("jobs-1", submitted, 10, 11)].into_iter().chain(more));
         for master in MASTERS {
             history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 100, 100));
@@ -114,15 +127,20 @@ mod tests {
             } else {
                 returns.insert("a".to_owned(), ("returned".to_owned(), "x".to_owned()));
             }
-            let job = JobSeen { token: "t".into(), minions: minions.clone(), done: true, returns, missing };
+            let job = JobSeen {
+                token: "t".into(),
+                minions: minions.clone(),
+                done: true,
+                returns,
+                missing,
+            };
             history.push(at(master, Op::FinalJob { jid: "7".into(), job: Some(job) }, 100, 100));
         }
         history
     }
 
     fn is_expiry(found: &[Violation]) -> bool {
-        let expiry =
-            |found: &Violation| matches!(found, Violation::Outcome { cause, .. } if cause.contains("nothing kept it"));
+        let expiry = |found: &Violation| matches!(found, Violation::Outcome { cause, .. } if cause.contains("nothing kept it"));
         found.iter().any(expiry) && Verdict::of(found) == Verdict::Fail
     }
 
@@ -135,9 +153,17 @@ mod tests {
             assert!(is_expiry(&found), "{victims:?}: {found:?}");
         }
         for victims in [&["m1"] as &[&str], &["a"], &["m2", "m3"], &[]] {
-            assert_eq!(check(&history(true, [strike(victims, 12, 65)])), [], "{victims:?} was away all the time");
+            assert_eq!(
+                check(&history(true, [strike(victims, 12, 65)])),
+                [],
+                "{victims:?} was away all the time"
+            );
             let in_a_row = (0..3).map(|number| strike(victims, 12 + 20 * number, 20 + 20 * number));
-            assert_eq!(check(&history(true, in_a_row)), [], "{victims:?} was struck again and again");
+            assert_eq!(
+                check(&history(true, in_a_row)),
+                [],
+                "{victims:?} was struck again and again"
+            );
         }
         let found = check(&history(true, [strike(&["m2"], 12, 65)]));
         assert!(is_expiry(&found), "it worked through another master all the time: {found:?}");

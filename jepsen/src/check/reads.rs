@@ -1,10 +1,12 @@
-//! P1, P6, P8: reads that no majority confirmed. They may show an older state, and these states only:
+//! P1, P6, P8: reads that no majority confirmed. They may show an older state, and these states
+//! only:
 //!
 //! * the one state of the revision that the answer names, with values that a client wrote;
 //! * one that is not older than the revision that the client handed in, whichever master answers;
 //! * within a session, none older than what the session has read;
 //! * if the master does not call it old, none older than [`FRESH_WITHIN`];
-//! * never one from the future: a value is shown after its write began, and at a revision that its entry can have.
+//! * never one from the future: a value is shown after its write began, and at a revision that its
+//!   entry can have.
 //!
 //! Every register has one writer whose values rise, so older and newer compare.
 
@@ -13,8 +15,9 @@ use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What was acknowledged this long before a read began is in every answer that is not called old: the lease of the slowest
-/// timing (two elections of 2.5 s), and a second for a machine that is busy between asking the truth and asking the lease.
+/// What was acknowledged this long before a read began is in every answer that is not called old:
+/// the lease of the slowest timing (two elections of 2.5 s), and a second for a machine that is
+/// busy between asking the truth and asking the lease.
 pub const FRESH_WITHIN: Duration = Duration::from_secs(6);
 
 struct Read<'a> {
@@ -40,7 +43,10 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             };
             let handed_in = shown.upto(read.at_least);
             if value < handed_in {
-                wrong(format!("and revision {}, which it handed in, has {handed_in}", read.at_least));
+                wrong(format!(
+                    "and revision {}, which it handed in, has {handed_in}",
+                    read.at_least
+                ));
             }
             let revision = read.operation.revision;
             let held = shown.upto(read.operation.revision);
@@ -52,7 +58,9 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             }
             if let Some(missed) = acknowledged.missed(read).filter(|missed| value < *missed) {
                 let seconds = FRESH_WITHIN.as_secs();
-                wrong(format!("and {missed} was acknowledged {seconds} s before it; it is not called old"));
+                wrong(format!(
+                    "and {missed} was acknowledged {seconds} s before it; it is not called old"
+                ));
             }
             if let Some(early) = early(facts, writes, read, value) {
                 wrong(early);
@@ -77,7 +85,9 @@ fn writes_of<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Writes<'a>> {
 
 fn reads_of<'a>(facts: &Facts<'a>) -> Vec<Read<'a>> {
     let read = |operation: &'a Operation| {
-        let Op::ReadRegisters { mode, at_least, stale, values } = &operation.op else { return None };
+        let Op::ReadRegisters { mode, at_least, stale, values } = &operation.op else {
+            return None;
+        };
         Some(Read { operation, mode: *mode, at_least: *at_least, stale: *stale, values })
     };
     facts.operations.iter().filter(|operation| operation.ok).filter_map(read).collect()
@@ -105,8 +115,13 @@ struct Shown(Vec<(u64, u64)>);
 
 impl Shown {
     fn of(register: &str, writes: &Writes<'_>, reads: &[Read<'_>]) -> Self {
-        let written = writes.iter().filter(|(_, write)| write.ok).map(|(value, write)| (write.revision, *value));
-        let read = reads.iter().filter_map(|read| Some((read.operation.revision, *read.values.get(register)?)));
+        let written = writes
+            .iter()
+            .filter(|(_, write)| write.ok)
+            .map(|(value, write)| (write.revision, *value));
+        let read = reads
+            .iter()
+            .filter_map(|read| Some((read.operation.revision, *read.values.get(register)?)));
         Self(rising(written.chain(read).filter(|(revision, _)| *revision > 0).collect()))
     }
 
@@ -159,7 +174,10 @@ fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
             found.insert(Violation::Register { register: "all".into(), at, cause });
         }
         for (register, value) in read.values {
-            sessions.entry((&read.operation.process, register)).or_default().push((read.operation, *value));
+            sessions
+                .entry((&read.operation.process, register))
+                .or_default()
+                .push((read.operation, *value));
         }
     }
     for ((_, register), mut reads) in sessions {
@@ -169,7 +187,11 @@ fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
             let (later, after) = pair[1];
             if after < before && earlier.ended().is_some_and(|end| end <= later.begun_ns) {
                 let cause = format!("{after}, and its session had read {before}");
-                found.insert(Violation::Register { register: register.to_owned(), at: super::place(later), cause });
+                found.insert(Violation::Register {
+                    register: register.to_owned(),
+                    at: super::place(later),
+                    cause,
+                });
             }
         }
     }

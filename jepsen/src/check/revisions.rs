@@ -1,11 +1,12 @@
-//! P8: revisions rise with real time. What begins after something was acknowledged stands behind it in the log.
+//! P8: revisions rise with real time. What begins after something was acknowledged stands behind it
+//! in the log.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::BTreeSet;
 
-/// The newest revision that any client had heard of, at each moment. Every answer's revision is committed, and a later write's
-/// entry stands above everything that is.
+/// The newest revision that any client had heard of, at each moment. Every answer's revision is
+/// committed, and a later write's entry stands above everything that is.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     /// Ends of operations, rising, with the newest revision up to then.
@@ -15,7 +16,8 @@ pub(super) struct Known {
 impl Known {
     pub(super) fn of(operations: &[Operation]) -> Self {
         let heard = operations.iter().filter(|operation| operation.ok && operation.revision > 0);
-        let mut ends: Vec<(u64, u64)> = heard.filter_map(|heard| Some((heard.ended()?, heard.revision))).collect();
+        let mut ends: Vec<(u64, u64)> =
+            heard.filter_map(|heard| Some((heard.ended()?, heard.revision))).collect();
         ends.sort_unstable();
         let mut newest = 0;
         for (_, revision) in &mut ends {
@@ -32,7 +34,8 @@ impl Known {
     }
 }
 
-/// Writes and consistent reads answer with a revision that is not older than what was known when they began.
+/// Writes and consistent reads answer with a revision that is not older than what was known when
+/// they began.
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let told = |operation: &Operation| {
         let what = serde_json::to_string(&operation.op).unwrap_or_default();
@@ -47,7 +50,9 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut ended = ended.into_iter().peekable();
     let mut newest: Option<&Operation> = None;
     for operation in begun {
-        while let Some(over) = ended.next_if(|over| over.ended().is_some_and(|end| end < operation.begun_ns)) {
+        while let Some(over) =
+            ended.next_if(|over| over.ended().is_some_and(|end| end < operation.begun_ns))
+        {
             newest = newest.filter(|newest| newest.revision >= over.revision).or(Some(over));
         }
         if let Some(newest) = newest.filter(|newest| newest.revision > operation.revision) {

@@ -1,9 +1,11 @@
-//! P1, P10: authentication follows decisions. A master with contact to a majority takes a minion for accepted if, and only if, its
-//! key is accepted in an order that fits every acknowledged decision: no session after an acknowledged reject or delete, and a
-//! session after an acknowledged accept.
+//! P1, P10: authentication follows decisions. A master with contact to a majority takes a minion
+//! for accepted if, and only if, its key is accepted in an order that fits every acknowledged
+//! decision: no session after an acknowledged reject or delete, and a session after an acknowledged
+//! accept.
 //!
-//! A master that was cut off may let in the minions that it last knew as accepted, and says so; those answers are not held against
-//! decisions, but a minion whose key no client ever tried to accept gets in nowhere.
+//! A master that was cut off may let in the minions that it last knew as accepted, and says so;
+//! those answers are not held against decisions, but a minion whose key no client ever tried to
+//! accept gets in nowhere.
 
 use super::keys::{Stand, decisions_of};
 use super::linear::{Action, Call, judge};
@@ -30,21 +32,33 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         }
         let fresh: Vec<_> = asked.into_iter().filter(|(_, apart, _)| !apart).collect();
         for (operation, _, accepted) in &fresh {
-            let found = if *accepted { vec![Stand::Accepted] } else { vec![Stand::Open, Stand::Rejected] };
+            let found =
+                if *accepted { vec![Stand::Accepted] } else { vec![Stand::Open, Stand::Rejected] };
             // The master tells no revision with it.
-            calls.push(Call { above: 0, upto: u64::MAX, ..facts.call(operation, Action::Read(found)) });
+            calls.push(Call {
+                above: 0,
+                upto: u64::MAX,
+                ..facts.call(operation, Action::Read(found))
+            });
         }
         let judged = judge(&calls, Stand::Open);
         if let Some(cause) = judged.unknown {
-            found.insert(Violation::Unresolved(format!("the order of authentications of {minion}: {cause}")));
+            found.insert(Violation::Unresolved(format!(
+                "the order of authentications of {minion}: {cause}"
+            )));
         }
         for misfit in judged.misfits {
-            let Some((operation, _, accepted)) = misfit.call.checked_sub(writes).and_then(|read| fresh.get(read))
+            let Some((operation, _, accepted)) =
+                misfit.call.checked_sub(writes).and_then(|read| fresh.get(read))
             else {
                 continue;
             };
             let was = if *accepted { "was let in" } else { "was turned away" };
-            found.insert(violation(minion, operation, format!("{was}, and its key may be {:?} only", misfit.may_be)));
+            found.insert(violation(
+                minion,
+                operation,
+                format!("{was}, and its key may be {:?} only", misfit.may_be),
+            ));
         }
     }
 }

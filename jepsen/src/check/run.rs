@@ -4,13 +4,16 @@ use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Part of the operations of each phase, and of each kind, in percent, that must have been carried out for the run to say anything.
+/// Part of the operations of each phase, and of each kind, in percent, that must have been carried
+/// out for the run to say anything.
 const CARRIED_OUT_PERCENT_MIN: usize = 30;
 
-/// What a run asks for before it ends a phase: a little more, because operations that are still under way may fail.
+/// What a run asks for before it ends a phase: a little more, because operations that are still
+/// under way may fail.
 const CARRIED_OUT_PERCENT_AIM: usize = CARRIED_OUT_PERCENT_MIN + 3;
 
-/// Operations of one kind from which on their part says something: of fewer, one fault may have hit most.
+/// Operations of one kind from which on their part says something: of fewer, one fault may have hit
+/// most.
 const KIND_MIN: usize = 20;
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
@@ -23,7 +26,9 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         } else if let Op::Strike { strike, .. } = &operation.op {
             strikes += 1;
             if !operation.ok {
-                found.insert(Violation::Empty(format!("the fault {strike:?} was asked for and never happened")));
+                found.insert(Violation::Empty(format!(
+                    "the fault {strike:?} was asked for and never happened"
+                )));
             }
         }
     }
@@ -31,7 +36,10 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         found.insert(Violation::Empty("nothing was struck".into()));
     }
     if facts.masters.len() < 2 {
-        found.insert(Violation::Empty(format!("{} masters were read at the end", facts.masters.len())));
+        found.insert(Violation::Empty(format!(
+            "{} masters were read at the end",
+            facts.masters.len()
+        )));
     }
 }
 
@@ -44,7 +52,9 @@ pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
         }
     }
     for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
-        if let Some((_, _, done, all)) = phases.iter_mut().rev().find(|(begun, ..)| *begun <= operation.begun_ns) {
+        if let Some((_, _, done, all)) =
+            phases.iter_mut().rev().find(|(begun, ..)| *begun <= operation.begun_ns)
+        {
             *done += usize::from(operation.ok);
             *all += 1;
         }
@@ -67,12 +77,15 @@ fn check_phases(operations: &[Operation], percent_min: usize, found: &mut BTreeS
     }
     for (phase, done, all) in phases {
         if done * 100 < all * percent_min || all == 0 {
-            found.insert(Violation::Empty(format!("{done} of {all} operations were carried out in the phase {phase}")));
+            found.insert(Violation::Empty(format!(
+                "{done} of {all} operations were carried out in the phase {phase}"
+            )));
         }
     }
 }
 
-/// Each kind for itself: the clients that are busiest would hide that another kind was never carried out.
+/// Each kind for itself: the clients that are busiest would hide that another kind was never
+/// carried out.
 fn check_kinds(operations: &[Operation], percent_min: usize, found: &mut BTreeSet<Violation>) {
     let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
@@ -81,7 +94,9 @@ fn check_kinds(operations: &[Operation], percent_min: usize, found: &mut BTreeSe
     }
     for (kind, (done, all)) in kinds {
         if all >= KIND_MIN && done * 100 < all * percent_min {
-            found.insert(Violation::Empty(format!("{done} of {all} operations of the kind {kind} were carried out")));
+            found.insert(Violation::Empty(format!(
+                "{done} of {all} operations of the kind {kind} were carried out"
+            )));
         }
     }
 }
@@ -93,19 +108,33 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     fn at(process: &str, op: Op, ok: bool, begun_ns: u64) -> Operation {
-        Operation { process: process.into(), op, ok, revision: begun_ns, begun_ns, ended_ns: begun_ns as i64 + 1 }
+        Operation {
+            process: process.into(),
+            op,
+            ok,
+            revision: begun_ns,
+            begun_ns,
+            ended_ns: begun_ns as i64 + 1,
+        }
     }
 
     /// A thousand registers were written, and of thirty reads of keys so many were answered.
     fn history(answered: u64) -> Vec<Operation> {
-        let strike = Op::Strike { strike: "kill m1".into(), victims: BTreeSet::from(["m1".into()]) };
+        let strike =
+            Op::Strike { strike: "kill m1".into(), victims: BTreeSet::from(["m1".into()]) };
         let mut history = vec![at("nemesis", Op::Phase { phase: "faults".into() }, true, 0)];
         history.push(at("nemesis", strike, true, 1));
-        let set = |value| at("writer", Op::SetRegister { register: "r".into(), value }, true, 10 * value);
+        let set =
+            |value| at("writer", Op::SetRegister { register: "r".into(), value }, true, 10 * value);
         history.extend((1..=1_000).map(set));
-        let read = |number| at("reads", Op::ReadKeys { keys: BTreeMap::new() }, number < answered, 10 * number);
+        let read = |number| {
+            at("reads", Op::ReadKeys { keys: BTreeMap::new() }, number < answered, 10 * number)
+        };
         history.extend((0..30).map(read));
-        history.extend(["m1", "m2"].map(|master| at(master, Op::FinalKeys { keys: BTreeMap::new() }, true, 20_000)));
+        history.extend(
+            ["m1", "m2"]
+                .map(|master| at(master, Op::FinalKeys { keys: BTreeMap::new() }, true, 20_000)),
+        );
         history
     }
 
@@ -113,7 +142,10 @@ mod tests {
     fn a_kind_of_operation_that_was_hardly_ever_carried_out_is_no_pass() {
         assert_eq!(check(&history(20)), []);
         let found = check(&history(3));
-        assert_eq!(found, [Violation::Empty("3 of 30 operations of the kind read_keys were carried out".into())]);
+        assert_eq!(
+            found,
+            [Violation::Empty("3 of 30 operations of the kind read_keys were carried out".into())]
+        );
         assert_eq!(Verdict::of(&found), Verdict::Unknown);
     }
 }

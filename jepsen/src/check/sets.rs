@@ -1,6 +1,7 @@
-//! P1, P8: the set of keys. A minion that was told its key's status finds the key in every consistent read that begins later, and on
-//! every master at the end; all reads and enrolments fit one order. What is missing at the end is named by its shape, because the
-//! causes differ: a lost prefix (an old copy came back), a lost middle, a lost end, or a loss on one node only.
+//! P1, P8: the set of keys. A minion that was told its key's status finds the key in every
+//! consistent read that begins later, and on every master at the end; all reads and enrolments fit
+//! one order. What is missing at the end is named by its shape, because the causes differ: a lost
+//! prefix (an old copy came back), a lost middle, a lost end, or a loss on one node only.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
@@ -38,7 +39,8 @@ pub enum Flaw {
     Early(usize),
     /// It lacks an element that an earlier read showed.
     Gone(usize),
-    /// It shows the second element and not the first, which was acknowledged before the second was begun.
+    /// It shows the second element and not the first, which was acknowledged before the second was
+    /// begun.
     Skipped(usize, usize),
     /// It lacks an element that another read shows, which lacks one that this read shows.
     Crossed(usize),
@@ -66,8 +68,9 @@ impl Flaw {
     }
 }
 
-/// Everything that is wrong with reads of a set that only grows and begins empty: with the number of the read. Nothing is wrong if,
-/// and only if, additions and reads fit one order that agrees with real time.
+/// Everything that is wrong with reads of a set that only grows and begins empty: with the number
+/// of the read. Nothing is wrong if, and only if, additions and reads fit one order that agrees
+/// with real time.
 pub fn judge(added: &[Added], reads: &[Found]) -> BTreeSet<(usize, Flaw)> {
     let mut flaws = BTreeSet::new();
     for (number, read) in reads.iter().enumerate() {
@@ -101,7 +104,9 @@ fn check_chain(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
     for pair in by_size.windows(2) {
         let small = &reads[pair[0]];
         let large = &reads[pair[1]];
-        if let Some(element) = (0..small.has.len()).find(|element| small.has[*element] && !large.has[*element]) {
+        if let Some(element) =
+            (0..small.has.len()).find(|element| small.has[*element] && !large.has[*element])
+        {
             flaws.insert((pair[1], Flaw::Crossed(element)));
         }
     }
@@ -160,7 +165,8 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     check_last(&members, &last, found);
 }
 
-/// Minions that enrolled and whose keys no client can have deleted, in the order of their acknowledgements.
+/// Minions that enrolled and whose keys no client can have deleted, in the order of their
+/// acknowledgements.
 fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
     let mut deleted: BTreeSet<&str> = BTreeSet::new();
     let mut enrolled: BTreeMap<&str, Added> = BTreeMap::new();
@@ -170,7 +176,8 @@ fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
         {
             deleted.insert(minion);
         } else if let Op::Enrol { minion, .. } = &operation.op {
-            // A minion that got no answer may be enrolled nevertheless. A retried enrolment begins with its first attempt.
+            // A minion that got no answer may be enrolled nevertheless. A retried enrolment begins
+            // with its first attempt.
             let ended_ns = operation.ended().filter(|_| operation.ok);
             let begun_ns = operation.begun_ns;
             let added = enrolled.entry(minion).or_insert(Added { begun_ns, ended_ns });
@@ -178,12 +185,17 @@ fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
             added.ended_ns = added.ended_ns.into_iter().chain(ended_ns).min();
         }
     }
-    let mut members: Vec<(&str, Added)> = enrolled.into_iter().filter(|(name, _)| !deleted.contains(name)).collect();
+    let mut members: Vec<(&str, Added)> =
+        enrolled.into_iter().filter(|(name, _)| !deleted.contains(name)).collect();
     members.sort_by_key(|(_, added)| added.ended_ns.unwrap_or(u64::MAX));
     members
 }
 
-fn check_last(members: &[(&str, Added)], last: &BTreeMap<&str, Vec<usize>>, found: &mut BTreeSet<Violation>) {
+fn check_last(
+    members: &[(&str, Added)],
+    last: &BTreeMap<&str, Vec<usize>>,
+    found: &mut BTreeSet<Violation>,
+) {
     let told = members.iter().filter(|(_, added)| added.ended_ns.is_some()).count();
     for (master, missing) in last.iter().filter(|(_, missing)| !missing.is_empty()) {
         let masters = last.values().filter(|other| *other == missing).count();
@@ -196,9 +208,12 @@ fn check_last(members: &[(&str, Added)], last: &BTreeMap<&str, Vec<usize>>, foun
     }
 }
 
-/// How the missing places lie among all that were acknowledged, which stand in the order of their acknowledgements.
+/// How the missing places lie among all that were acknowledged, which stand in the order of their
+/// acknowledgements.
 pub fn shape(missing: &[usize], all: usize) -> &'static str {
-    let (Some(first), Some(end)) = (missing.first(), missing.last()) else { return "nothing is lost" };
+    let (Some(first), Some(end)) = (missing.first(), missing.last()) else {
+        return "nothing is lost";
+    };
     match (*first == 0, end + 1 == all, end - first + 1 == missing.len()) {
         (true, true, true) => "everything is lost",
         (true, _, true) => "a lost prefix",

@@ -1,4 +1,5 @@
-//! P3: what minions' disks show. No minion starts a job more than once, and none starts a job that was not meant for it.
+//! P3: what minions' disks show. No minion starts a job more than once, and none starts a job that
+//! was not meant for it.
 
 use super::{Facts, Violation};
 use saltern_history::{JobAsked, Op};
@@ -29,7 +30,11 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         let token = token.to_owned();
         let minion = minion.to_owned();
         if times > 1 {
-            found.insert(Violation::StartedTwice { token: token.clone(), minion: minion.clone(), times });
+            found.insert(Violation::StartedTwice {
+                token: token.clone(),
+                minion: minion.clone(),
+                times,
+            });
         }
         if !wanted {
             found.insert(Violation::StartedUnasked { token, minion });

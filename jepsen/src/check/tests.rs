@@ -1,4 +1,5 @@
-//! The checker finds what it is for: histories that are right pass, and each doctored one is found out.
+//! The checker finds what it is for: histories that are right pass, and each doctored one is found
+//! out.
 
 use super::{Verdict, Violation, check};
 use saltern_history::overlap::Execution;
@@ -13,8 +14,14 @@ fn operation(process: &str, op: Op, begun_ns: u64, ended_ns: i64) -> Operation {
 
 fn submit(token: &str, jid: &str, at: u64) -> Operation {
     let minions = BTreeSet::from(["minion-1".to_owned(), "minion-2".to_owned()]);
-    let job = JobAsked { pure: false, minions, expect: format!("what {token} returns"), ttl_ms: 60_000 };
-    operation("jobs-1", Op::Submit { token: token.into(), job, jid: Some(jid.into()) }, at, at as i64 + 2)
+    let job =
+        JobAsked { pure: false, minions, expect: format!("what {token} returns"), ttl_ms: 60_000 };
+    operation(
+        "jobs-1",
+        Op::Submit { token: token.into(), job, jid: Some(jid.into()) },
+        at,
+        at as i64 + 2,
+    )
 }
 
 fn seen(token: &str) -> JobSeen {
@@ -126,7 +133,10 @@ fn a_job_lost_on_one_master_is_found() {
             *view = None;
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::Lost { at, .. } if at == "master-3"));
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::Lost { at, .. } if at == "master-3"),
+    );
     assert_found(&found, |violation| matches!(violation, Violation::Differs { .. }));
 }
 
@@ -137,7 +147,10 @@ fn a_job_missing_at_a_consistent_read_is_found() {
             *job = None;
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::Lost { what, .. } if what.contains("10")));
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::Lost { what, .. } if what.contains("10")),
+    );
 }
 
 #[test]
@@ -145,7 +158,8 @@ fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
     let with_second_start = |start| {
         let first = Execution { minion: "minion-1".into(), start: 0, end: 2 };
         let second = Execution { minion: "minion-2".into(), start, end: 4 };
-        let op = Op::BatchRan { token: "jobs-1-1".into(), size: 1, executions: vec![first, second] };
+        let op =
+            Op::BatchRan { token: "jobs-1-1".into(), size: 1, executions: vec![first, second] };
         check(&[good(), vec![operation("disk", op, 100, 100)]].concat())
     };
 
@@ -194,8 +208,14 @@ fn a_refused_submission_that_ran_is_found() {
             operation.ok = false;
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::RefusedRan { at, .. } if at == "minion-1"));
-    assert_found(&found, |violation| matches!(violation, Violation::RefusedRan { at, .. } if at.contains("20")));
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::RefusedRan { at, .. } if at == "minion-1"),
+    );
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::RefusedRan { at, .. } if at.contains("20")),
+    );
 }
 
 #[test]
@@ -220,13 +240,19 @@ fn a_flipped_key_is_found_at_a_read_and_at_the_end() {
             *read = keys("pending");
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::Key { at, .. } if at.contains("reads")));
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::Key { at, .. } if at.contains("reads")),
+    );
     let found = doctored(|operation| {
         if let Op::FinalKeys { keys: read } = &mut operation.op {
             *read = keys("accepted");
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::Key { at, .. } if at.contains("master-2")));
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::Key { at, .. } if at.contains("master-2")),
+    );
 }
 
 #[test]
@@ -291,7 +317,10 @@ fn two_states_at_once_no_state_and_an_open_job_are_found() {
         &found,
         |violation| matches!(violation, Violation::Outcome { cause, .. } if cause == "it is in 0 states"),
     );
-    assert_found(&found, |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("open")));
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("open")),
+    );
 }
 
 #[test]
@@ -315,7 +344,11 @@ fn an_interruption_is_right_only_where_something_was_struck() {
 
 #[test]
 fn a_mine_that_goes_back_is_found() {
-    for back in [read_mine("session", false, 1, 50), read_mine("reads", true, 1, 50), read_mine("reads", true, 3, 50)] {
+    for back in [
+        read_mine("session", false, 1, 50),
+        read_mine("reads", true, 1, 50),
+        read_mine("reads", true, 3, 50),
+    ] {
         let mut history = good();
         history.push(back);
         assert_found(&check(&history), |violation| matches!(violation, Violation::Mine { .. }));
@@ -325,7 +358,10 @@ fn a_mine_that_goes_back_is_found() {
             counters.clear();
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::Mine { at, .. } if at.contains("at the end")));
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::Mine { at, .. } if at.contains("at the end")),
+    );
 }
 
 #[test]
@@ -347,7 +383,10 @@ fn who_does_not_come_up_is_found() {
             *cause = Some("exit status: 78: the log is torn".into());
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::NotUp { member, .. } if member == "master-2"));
+    assert_found(
+        &found,
+        |violation| matches!(violation, Violation::NotUp { member, .. } if member == "master-2"),
+    );
 }
 
 #[test]
@@ -355,7 +394,12 @@ fn a_master_that_runs_on_corrupt_data_is_found() {
     let mut history = good();
     let master = "master-2".to_owned();
     let cause = "the durable mark is gone".to_owned();
-    history.push(operation("nemesis", Op::RanCorrupt { master: master.clone(), cause: cause.clone() }, 15, 16));
+    history.push(operation(
+        "nemesis",
+        Op::RanCorrupt { master: master.clone(), cause: cause.clone() },
+        15,
+        16,
+    ));
     assert_eq!(check(&history), [Violation::RanCorrupt { master, cause }]);
     assert_eq!(Verdict::of(&check(&history)), Verdict::Fail);
 }
@@ -373,7 +417,10 @@ fn a_run_that_shows_too_little_is_no_pass() {
         |operation| {
             if matches!(
                 operation.op,
-                Op::ReadMine { .. } | Op::ReadKeys { .. } | Op::ReadJob { .. } | Op::MineSend { .. }
+                Op::ReadMine { .. }
+                    | Op::ReadKeys { .. }
+                    | Op::ReadJob { .. }
+                    | Op::MineSend { .. }
             ) {
                 operation.ok = false;
                 operation.ended_ns = NEVER;
@@ -383,12 +430,16 @@ fn a_run_that_shows_too_little_is_no_pass() {
         let mut history = good();
         history.iter_mut().for_each(doctor);
         history.extend((0..20).map(|at| {
-            let mut refused = operation("reads", Op::ReadKeys { keys: keys("rejected") }, 60 + at, 61);
+            let mut refused =
+                operation("reads", Op::ReadKeys { keys: keys("rejected") }, 60 + at, 61);
             refused.ok = false;
             refused
         }));
         let found = check(&history);
-        assert!(found.iter().any(|violation| matches!(violation, Violation::Empty(_))), "{found:?}");
+        assert!(
+            found.iter().any(|violation| matches!(violation, Violation::Empty(_))),
+            "{found:?}"
+        );
         assert_ne!(Verdict::of(&found), Verdict::Pass);
     }
     assert_ne!(Verdict::of(&check(&[])), Verdict::Pass, "an empty history shows nothing");

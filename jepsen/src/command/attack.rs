@@ -26,6 +26,10 @@ impl AttackList {
         println!("{report}");
         let cost = super::runtime()?.block_on(attack::cost::run(attack::cost::ATTACKED))?;
         println!("{cost}");
-        Ok(if report.faults().is_empty() && cost.faults().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if report.faults().is_empty() && cost.faults().is_empty() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        })
     }
 }

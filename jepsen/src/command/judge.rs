@@ -1,7 +1,7 @@
 //! `saltern-jepsen judge`: judges a saved history again, and shows it.
 //!
-//! Checkers are pure, so a history of last month can be held against the checkers of today, and one that a stranger changed by hand
-//! shows whether they notice.
+//! Checkers are pure, so a history of last month can be held against the checkers of today, and one
+//! that a stranger changed by hand shows whether they notice.
 
 use crate::check::{Verdict, check};
 use crate::report::{self, results};
@@ -15,7 +15,8 @@ use std::process::ExitCode;
 pub(super) struct Judge {
     /// The history: JSON lines, or EDN if the name ends in `.edn`
     history: PathBuf,
-    /// What the run itself printed: facts for the page and the summary, and its own verdict if that is worse
+    /// What the run itself printed: facts for the page and the summary, and its own verdict if that
+    /// is worse
     #[arg(long, value_name = "FILE")]
     run: Option<PathBuf>,
     /// Where the page is written, as HTML
@@ -41,7 +42,13 @@ impl Judge {
             let facts = results::facts(&said);
             let title = results::title(&said);
             let replay = results::replay(&said, &self.history);
-            let run = report::Run { title, replay, facts, operations: &operations, violations: &violations };
+            let run = report::Run {
+                title,
+                replay,
+                facts,
+                operations: &operations,
+                violations: &violations,
+            };
             write(path, &report::page(&run))?;
         }
         if let Some(path) = &self.summary {
@@ -68,11 +75,12 @@ impl Judge {
 /// The last line of what a run printed that is JSON.
 fn said(path: &Path) -> anyhow::Result<serde_json::Value> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
-    let line = text
-        .lines()
-        .rev()
-        .find_map(|line| serde_json::from_str::<serde_json::Value>(line).ok().filter(serde_json::Value::is_object));
-    line.with_context(|| format!("{} has no line of JSON: is it what `saltern-jepsen real` printed?", path.display()))
+    let line = text.lines().rev().find_map(|line| {
+        serde_json::from_str::<serde_json::Value>(line).ok().filter(serde_json::Value::is_object)
+    });
+    line.with_context(|| {
+        format!("{} has no line of JSON: is it what `saltern-jepsen real` printed?", path.display())
+    })
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
@@ -89,7 +97,14 @@ mod tests {
     fn history() -> Vec<Operation> {
         let at = |process: &str, op: Op, begun_ns: u64| {
             let ended_ns = begun_ns as i64 + 10;
-            Operation { process: process.into(), op, ok: true, revision: begun_ns, begun_ns, ended_ns }
+            Operation {
+                process: process.into(),
+                op,
+                ok: true,
+                revision: begun_ns,
+                begun_ns,
+                ended_ns,
+            }
         };
         let victims = BTreeSet::from(["m1".to_owned()]);
         let keys = || Op::FinalKeys { keys: BTreeMap::new() };
@@ -102,11 +117,15 @@ mod tests {
         ]
     }
 
-    /// Judges these lines in a directory of its own, and gives what was written about them and whether it was a success.
+    /// Judges these lines in a directory of its own, and gives what was written about them and
+    /// whether it was a success.
     fn judged(dir: &Path, lines: &[u8]) -> anyhow::Result<(String, bool)> {
         let path = |name: &str| dir.join(name);
         std::fs::write(path("h.jsonl"), lines)?;
-        std::fs::write(path("said"), "some words\n{\"mix\": \"kills\", \"verdict\": \"pass\", \"seed\": 3}\n")?;
+        std::fs::write(
+            path("said"),
+            "some words\n{\"mix\": \"kills\", \"verdict\": \"pass\", \"seed\": 3}\n",
+        )?;
         let of_lines = Judge {
             history: path("h.jsonl"),
             run: Some(path("said")),
@@ -115,10 +134,20 @@ mod tests {
             summary: Some(path("h.json")),
         };
         let code = of_lines.run()?;
-        let of_edn = Judge { history: path("h.edn"), run: None, report: None, edn: None, summary: None };
-        anyhow::ensure!(of_edn.run()? == code, "the same history in Jepsen's form is judged otherwise");
-        anyhow::ensure!(Tables { dir: dir.into() }.run()? == ExitCode::FAILURE, "one run is no campaign");
-        anyhow::ensure!(std::fs::read_to_string(path("h.html"))?.contains("real: kills"), "the page has its title");
+        let of_edn =
+            Judge { history: path("h.edn"), run: None, report: None, edn: None, summary: None };
+        anyhow::ensure!(
+            of_edn.run()? == code,
+            "the same history in Jepsen's form is judged otherwise"
+        );
+        anyhow::ensure!(
+            Tables { dir: dir.into() }.run()? == ExitCode::FAILURE,
+            "one run is no campaign"
+        );
+        anyhow::ensure!(
+            std::fs::read_to_string(path("h.html"))?.contains("real: kills"),
+            "the page has its title"
+        );
         Ok((std::fs::read_to_string(path("h.json"))?, code == ExitCode::SUCCESS))
     }
 
@@ -127,11 +156,14 @@ mod tests {
         let dir = tempfile::tempdir()?;
         let (summary, passed) = judged(dir.path(), &saltern_history::to_bytes(&history()))?;
         assert!(
-            passed && summary.contains("\"mix\":\"kills\"") && summary.contains("\"verdict\":\"pass\""),
+            passed
+                && summary.contains("\"mix\":\"kills\"")
+                && summary.contains("\"verdict\":\"pass\""),
             "{summary}"
         );
         let mut old = history();
-        old[3].op = Op::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };
+        old[3].op =
+            Op::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };
         let (summary, passed) = judged(dir.path(), &saltern_history::to_bytes(&old))?;
         assert!(!passed && summary.contains("\"verdict\":\"fail\""), "{summary}");
         Ok(())

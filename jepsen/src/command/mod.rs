@@ -1,6 +1,8 @@
-//! The subcommands of `saltern-jepsen`, one a file: arguments, the call, and what the exit code says.
+//! The subcommands of `saltern-jepsen`, one a file: arguments, the call, and what the exit code
+//! says.
 //!
-//! Exit codes: 0 everything held · 1 something did not, or the verdict is unknown · 69 this machine cannot do what was asked for.
+//! Exit codes: 0 everything held · 1 something did not, or the verdict is unknown · 69 this machine
+//! cannot do what was asked for.
 
 mod attack;
 mod judge;
@@ -16,7 +18,11 @@ const EXIT_UNAVAILABLE: u8 = 69;
 
 /// The command line.
 #[derive(Parser)]
-#[command(name = "saltern-jepsen", version, about = "Breaks Saltern on purpose and judges what came of it")]
+#[command(
+    name = "saltern-jepsen",
+    version,
+    about = "Breaks Saltern on purpose and judges what came of it"
+)]
 pub struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -24,7 +30,8 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Masters, minions and a swarm on hosts of their own: a mix of workloads and nemeses, judged by checkers
+    /// Masters, minions and a swarm on hosts of their own: a mix of workloads and nemeses, judged
+    /// by checkers
     Real(real::Real),
     /// Three masters and their minions as processes, attacked on every port while jobs run
     Attack(attack::AttackList),

@@ -1,7 +1,8 @@
 //! `saltern-jepsen real`: a mix of workloads and nemeses over real processes on hosts of their own.
 //!
-//! The last line of what it prints is the run as JSON, for `jepsen/campaign`. Where the machine does not allow namespaces or mounts it
-//! prints `skipped: REASON` and ends with 69: such a run did not pass. `--probe` asks for that beforehand, in a second.
+//! The last line of what it prints is the run as JSON, for `jepsen/campaign`. Where the machine
+//! does not allow namespaces or mounts it prints `skipped: REASON` and ends with 69: such a run did
+//! not pass. `--probe` asks for that beforehand, in a second.
 
 use crate::check::Verdict;
 use crate::real::disks::Disks;
@@ -25,7 +26,8 @@ pub(super) struct Real {
     /// Prints the mixes
     #[arg(long)]
     list: bool,
-    /// Runs nothing, and says whether this machine allows namespaces, bridges and disks: ends with 0 or 69
+    /// Runs nothing, and says whether this machine allows namespaces, bridges and disks: ends with
+    /// 0 or 69
     #[arg(long)]
     probe: bool,
     /// Decides who is struck when, and what the clients do
@@ -83,7 +85,10 @@ impl Real {
             planted: self.planted.clone(),
             readers: self.readers,
         };
-        println!("{name}: {}; seed {}, {} s, {} masters", mix.about, self.seed, self.seconds, self.masters);
+        println!(
+            "{name}: {}; seed {}, {} s, {} masters",
+            mix.about, self.seed, self.seconds, self.masters
+        );
         let done = match super::runtime()?.block_on(run::run(&mix, &options)) {
             Ok(done) => done,
             Err(error) => match run::absent(&error) {
@@ -101,7 +106,13 @@ impl Real {
             let facts = results::facts(&said);
             let replay = done.report.replay.clone();
             let violations = &done.report.violations;
-            let page = report::page(&report::Run { title, replay, facts, operations: &done.history, violations });
+            let page = report::page(&report::Run {
+                title,
+                replay,
+                facts,
+                operations: &done.history,
+                violations,
+            });
             std::fs::write(path, page).with_context(|| path.display().to_string())?;
         }
         println!("{}", done.report);

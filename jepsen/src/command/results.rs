@@ -1,5 +1,5 @@
-//! `saltern-jepsen results`: what many runs came to, as the tables of RESULTS.md. It ends with 0 only if nothing was broken and every
-//! limit of [`crate::report::limits`] was measured and kept.
+//! `saltern-jepsen results`: what many runs came to, as the tables of RESULTS.md. It ends with 0
+//! only if nothing was broken and every limit of [`crate::report::limits`] was measured and kept.
 
 use crate::report::results::Results;
 use anyhow::Context;
@@ -9,7 +9,8 @@ use std::process::ExitCode;
 
 #[derive(Args)]
 pub(crate) struct Tables {
-    /// The directory of a campaign: one `.json` a run on real processes, `.log` files of the simulation (`sim*`, `planted*`)
+    /// The directory of a campaign: one `.json` a run on real processes, `.log` files of the
+    /// simulation (`sim*`, `planted*`)
     pub(crate) dir: PathBuf,
 }
 
@@ -23,11 +24,13 @@ impl Tables {
         }
         paths.sort();
         for path in paths {
-            let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+            let extension =
+                path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
             if !matches!(extension, "json" | "log") {
                 continue;
             }
-            let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+            let text =
+                std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
             let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
             match extension {
                 "json" => results.add_run(&text).with_context(|| path.display().to_string())?,

@@ -1,12 +1,14 @@
-//! A browser without a screen, driven as a person drives one: by keyboard, looking at what the page says.
+//! A browser without a screen, driven as a person drives one: by keyboard, looking at what the page
+//! says.
 //!
 //! ```text
 //!   Browser ── commands, NUL-terminated JSON ──▶ fd 3 of chromium ── fd 4 ──▶ a thread ──▶ answers and events
 //! ```
 //!
-//! The DevTools protocol over a pipe (`--remote-debugging-pipe`): no port, no WebSocket, nothing that another process could talk
-//! to. Every wait is for a condition in the page and has a deadline, and what the browser complained about (a script's error, a
-//! violation of the page's policy) is kept for the test to look at.
+//! The DevTools protocol over a pipe (`--remote-debugging-pipe`): no port, no WebSocket, nothing
+//! that another process could talk to. Every wait is for a condition in the page and has a
+//! deadline, and what the browser complained about (a script's error, a violation of the page's
+//! policy) is kept for the test to look at.
 
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
@@ -52,7 +54,9 @@ pub struct Browser {
 impl Drop for Browser {
     fn drop(&mut self) {
         // Its helpers are of its process group.
-        if let Some(group) = i32::try_from(self.child.id()).ok().and_then(rustix::process::Pid::from_raw) {
+        if let Some(group) =
+            i32::try_from(self.child.id()).ok().and_then(rustix::process::Pid::from_raw)
+        {
             let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
         }
         let _ = self.child.wait();
@@ -69,7 +73,8 @@ pub fn program() -> Option<std::path::PathBuf> {
 impl Browser {
     /// Starts one with an empty profile, and opens an empty page.
     pub fn start() -> anyhow::Result<Self> {
-        let program = program().context("there is no chromium: run ops/setup --tests, which installs it")?;
+        let program =
+            program().context("there is no chromium: run ops/setup --tests, which installs it")?;
         let home = tempfile::Builder::new().prefix("saltern-browser-").tempdir()?;
         // Standard input and output become what the pipe's two ends are expected at.
         let script = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>/dev/null";
@@ -77,7 +82,8 @@ impl Browser {
         command.arg("-c").arg(script).arg(program).args([
             "--headless=new",
             "--remote-debugging-pipe",
-            // Tests run as root, where the browser's own cage does not work; it sees pages of this machine only.
+            // Tests run as root, where the browser's own cage does not work; it sees pages of this
+            // machine only.
             "--no-sandbox",
             "--disable-gpu",
             "--disable-dev-shm-usage",
@@ -94,7 +100,8 @@ impl Browser {
             "--window-size=1280,900",
         ]);
         command.arg(format!("--user-data-dir={}", home.path().display())).env("HOME", home.path());
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn()?;
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn()?;
         let commands = child.stdin.take().context("its input")?;
         let mut said = BufReader::new(child.stdout.take().context("its output")?);
         let (tell, answers) = channel();
@@ -115,7 +122,8 @@ impl Browser {
         let clock = SystemClock::new();
         let session = None;
         let complaints = Vec::new();
-        let mut browser = Self { child, commands, answers, clock, session, next: 0, complaints, _home: home };
+        let mut browser =
+            Self { child, commands, answers, clock, session, next: 0, complaints, _home: home };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))?;
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         let session = browser.call("Target.attachToTarget", attach)?;
@@ -135,11 +143,16 @@ impl Browser {
         }
         let mut bytes = serde_json::to_vec(&command)?;
         bytes.push(0);
-        self.commands.write_all(&bytes).and_then(|()| self.commands.flush()).context("the browser has ended")?;
+        self.commands
+            .write_all(&bytes)
+            .and_then(|()| self.commands.flush())
+            .context("the browser has ended")?;
         loop {
             let answer = match self.answers.recv_timeout(ANSWER_WITHIN) {
                 Ok(answer) => answer,
-                Err(RecvTimeoutError::Timeout) => bail!("{method}: no answer within {ANSWER_WITHIN:?}"),
+                Err(RecvTimeoutError::Timeout) => {
+                    bail!("{method}: no answer within {ANSWER_WITHIN:?}")
+                }
                 Err(RecvTimeoutError::Disconnected) => bail!("{method}: the browser has ended"),
             };
             if answer["id"] != json!(self.next) {
@@ -151,7 +164,8 @@ impl Browser {
         }
     }
 
-    /// Keeps what is a complaint about the page itself. That a master which was killed cannot be reached is none.
+    /// Keeps what is a complaint about the page itself. That a master which was killed cannot be
+    /// reached is none.
     fn note(&mut self, event: &Value) {
         let entry = &event["params"]["entry"];
         match event["method"].as_str() {
@@ -179,16 +193,25 @@ impl Browser {
     pub fn value(&mut self, expression: &str) -> anyhow::Result<Value> {
         let asked = json!({ "expression": expression, "returnByValue": true });
         let answer = self.call("Runtime.evaluate", asked)?;
-        ensure!(answer["exceptionDetails"].is_null(), "{expression}: {}", answer["exceptionDetails"]);
+        ensure!(
+            answer["exceptionDetails"].is_null(),
+            "{expression}: {}",
+            answer["exceptionDetails"]
+        );
         Ok(answer["result"]["value"].clone())
     }
 
     /// All that the page says, as it is laid out.
     pub fn text(&mut self) -> anyhow::Result<String> {
-        Ok(self.value("document.body ? document.body.innerText : ''")?.as_str().unwrap_or_default().to_owned())
+        Ok(self
+            .value("document.body ? document.body.innerText : ''")?
+            .as_str()
+            .unwrap_or_default()
+            .to_owned())
     }
 
-    /// Waits until an expression is true. A page that is just being left has no answer, and is asked again.
+    /// Waits until an expression is true. A page that is just being left has no answer, and is
+    /// asked again.
     pub fn wait(&mut self, what: &str, expression: &str) -> anyhow::Result<()> {
         let begun = self.clock.monotonic();
         while self.clock.monotonic().saturating_sub(begun) < PATIENCE {
@@ -200,12 +223,18 @@ impl Browser {
                 self.note(&event);
             }
         }
-        bail!("waited {PATIENCE:?} for {what} in vain; the page says:\n{}", self.text().unwrap_or_default())
+        bail!(
+            "waited {PATIENCE:?} for {what} in vain; the page says:\n{}",
+            self.text().unwrap_or_default()
+        )
     }
 
     /// Waits until the page is there and says `text`.
     pub fn wait_for(&mut self, text: &str) -> anyhow::Result<()> {
-        let said = format!("document.readyState === 'complete' && document.body.innerText.includes({})", json!(text));
+        let said = format!(
+            "document.readyState === 'complete' && document.body.innerText.includes({})",
+            json!(text)
+        );
         self.wait(&format!("{text:?}"), &said)
     }
 
@@ -218,22 +247,30 @@ impl Browser {
             other => bail!("{other:?} is no key that is pressed here"),
         };
         let name = if key == " " { "Space" } else { key };
-        let mut down = json!({ "type": "keyDown", "key": key, "code": name, "windowsVirtualKeyCode": code });
+        let mut down =
+            json!({ "type": "keyDown", "key": key, "code": name, "windowsVirtualKeyCode": code });
         if let Some(text) = text {
             down["text"] = json!(text);
         }
         self.call("Input.dispatchKeyEvent", down)?;
-        let up = json!({ "type": "keyUp", "key": key, "code": name, "windowsVirtualKeyCode": code });
+        let up =
+            json!({ "type": "keyUp", "key": key, "code": name, "windowsVirtualKeyCode": code });
         self.call("Input.dispatchKeyEvent", up).map(drop)
     }
 
     /// Goes on with Tab until what `selector` names has the focus, and can be seen to have it.
     pub fn tab_to(&mut self, selector: &str) -> anyhow::Result<()> {
-        let has = format!("!!document.activeElement && document.activeElement.matches({})", json!(selector));
+        let has = format!(
+            "!!document.activeElement && document.activeElement.matches({})",
+            json!(selector)
+        );
         for _ in 0..TABS_MAX {
             if self.value(&has)? == json!(true) {
                 let ring = "getComputedStyle(document.activeElement).outlineStyle";
-                ensure!(self.value(ring)? != json!("none"), "{selector} has the focus but no focus ring");
+                ensure!(
+                    self.value(ring)? != json!("none"),
+                    "{selector} has the focus but no focus ring"
+                );
                 return Ok(());
             }
             self.press("Tab")?;
@@ -251,7 +288,8 @@ impl Browser {
         let scheme = if is_dark { "dark" } else { "light" };
         let features = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
         self.call("Emulation.setEmulatedMedia", features)?;
-        let screen = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600 });
+        let screen =
+            json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600 });
         self.call("Emulation.setDeviceMetricsOverride", screen).map(drop)
     }
 

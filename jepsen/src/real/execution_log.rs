@@ -1,7 +1,7 @@
 //! A file in which the minions of one job record when they start and finish it.
 //!
-//! All minions append to the same file, so the order of its lines is the order of the events. No clock is involved, which matters
-//! because some runs skew the clocks.
+//! All minions append to the same file, so the order of its lines is the order of the events. No
+//! clock is involved, which matters because some runs skew the clocks.
 
 use anyhow::{Context, bail};
 use saltern_history::overlap::Execution;
@@ -12,12 +12,15 @@ use std::path::Path;
 /// Wraps the shell commands `script` so that they record their start and end in `log`.
 pub fn record(log: &Path, script: &str) -> String {
     let log = log.display();
-    format!("echo start ${MEMBER_VARIABLE} >>'{log}'; {script}; echo end ${MEMBER_VARIABLE} >>'{log}'")
+    format!(
+        "echo start ${MEMBER_VARIABLE} >>'{log}'; {script}; echo end ${MEMBER_VARIABLE} >>'{log}'"
+    )
 }
 
 /// Reads the executions in `log`, in the order of their starts. A missing file has none.
 ///
-/// An execution that was killed, or still runs, has `end == start`: that is the last time at which it is known to have run.
+/// An execution that was killed, or still runs, has `end == start`: that is the last time at which
+/// it is known to have run.
 pub fn read(log: &Path) -> anyhow::Result<Vec<Execution>> {
     let text = match std::fs::read_to_string(log) {
         Ok(text) => text,
@@ -33,7 +36,9 @@ pub fn read(log: &Path) -> anyhow::Result<Vec<Execution>> {
             }
             Some(("end", minion)) => {
                 let started = executions.iter_mut().rfind(|execution| execution.minion == minion);
-                started.with_context(|| format!("{}: {minion} ends without a start", log.display()))?.end = position;
+                started
+                    .with_context(|| format!("{}: {minion} ends without a start", log.display()))?
+                    .end = position;
             }
             Some(_) | None => bail!("{}: {line:?} is neither a start nor an end", log.display()),
         }

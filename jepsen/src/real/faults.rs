@@ -5,11 +5,11 @@
 //!         ── environment.insert(FAULTS, "…") ─────────▶ its next start, for what happens before a test can connect
 //! ```
 //!
-//! What a process says when a fault happens, [`seen`] finds in its log. **It refuses** to take a fault for armed that the
-//! process did not acknowledge.
+//! What a process says when a fault happens, [`seen`] finds in its log. **It refuses** to take a
+//! fault for armed that the process did not acknowledge.
 
 use anyhow::{Context, ensure};
-use saltern_lab::fleet::{Environment, DIR_PLACEHOLDER};
+use saltern_lab::fleet::{DIR_PLACEHOLDER, Environment};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -42,8 +42,8 @@ impl Control {
         Self { socket: dir.join("faults.sock") }
     }
 
-    /// Arms a fault, e.g. `log.sync.after=abort@3`. A supervisor's fault is armed at its minion: `job.run.before=abort@3`
-    /// happens in the third supervisor that starts from now on.
+    /// Arms a fault, e.g. `log.sync.after=abort@3`. A supervisor's fault is armed at its minion:
+    /// `job.run.before=abort@3` happens in the third supervisor that starts from now on.
     pub fn arm(&self, spec: &str) -> anyhow::Result<()> {
         let answer = self.ask(&format!("arm {spec}"))?;
         ensure!(answer == "ok", "{}: {answer}", self.socket.display());
@@ -60,8 +60,13 @@ impl Control {
     /// How often the process passed each point since it started.
     pub fn hits(&self) -> anyhow::Result<BTreeMap<String, u64>> {
         let answer = self.ask("list")?;
-        let row = |row: &str| Some((row.split_once('=')?.0.to_owned(), row.split_once('=')?.1.parse().ok()?));
-        answer.split(' ').map(|text| row(text).with_context(|| format!("{text:?} is no count of hits"))).collect()
+        let row = |row: &str| {
+            Some((row.split_once('=')?.0.to_owned(), row.split_once('=')?.1.parse().ok()?))
+        };
+        answer
+            .split(' ')
+            .map(|text| row(text).with_context(|| format!("{text:?} is no count of hits")))
+            .collect()
     }
 
     fn ask(&self, line: &str) -> anyhow::Result<String> {
@@ -88,7 +93,12 @@ mod tests {
 
     #[test]
     fn only_the_line_of_a_fault_counts() {
-        let log = "INFO log.sync.after\nfault point log.sync.after: Abort at hit 3\nfault point log.sync.before: Panic at hit 1";
-        assert_eq!((seen(log, "log.sync.after"), seen(log, "log.sync.before"), seen(log, "publish.after")), (1, 1, 0));
+        let log = "INFO log.sync.after\n\
+                   fault point log.sync.after: Abort at hit 3\n\
+                   fault point log.sync.before: Panic at hit 1";
+        assert_eq!(
+            (seen(log, "log.sync.after"), seen(log, "log.sync.before"), seen(log, "publish.after")),
+            (1, 1, 0)
+        );
     }
 }

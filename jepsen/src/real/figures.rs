@@ -20,12 +20,17 @@ impl World {
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")?;
         let mut text = String::new();
         stream.read_to_string(&mut text)?;
-        let line = text.lines().find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
-        let value = line.and_then(|line| line.rsplit(' ').next()).with_context(|| format!("no {name} in {text}"))?;
+        let line = text
+            .lines()
+            .find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
+        let value = line
+            .and_then(|line| line.rsplit(' ').next())
+            .with_context(|| format!("no {name} in {text}"))?;
         Ok(value.parse()?)
     }
 
-    /// Waits until so many minions hold a second session, at any of the masters, which all have to run.
+    /// Waits until so many minions hold a second session, at any of the masters, which all have to
+    /// run.
     pub async fn wait_for_second_sessions(&self, minions: usize) -> anyhow::Result<()> {
         let mut seen = 0.0;
         let look = async {
@@ -41,6 +46,8 @@ impl World {
             }
         };
         let waited = tokio::time::timeout(SETTLE, look).await;
-        waited.unwrap_or_else(|_| Err(anyhow::anyhow!("only {seen} of {minions} have a second session")))
+        waited.unwrap_or_else(|_| {
+            Err(anyhow::anyhow!("only {seen} of {minions} have a second session"))
+        })
     }
 }

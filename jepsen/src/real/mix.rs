@@ -1,4 +1,5 @@
-//! Mixes: which workloads run while which nemeses strike, under a name. `saltern-jepsen real --list` prints them.
+//! Mixes: which workloads run while which nemeses strike, under a name.
+//! `saltern-jepsen real --list` prints them.
 
 use super::nemesis::Nemesis;
 use super::nemesis::choreography::{Etcd, Nats};
@@ -28,8 +29,8 @@ use std::ops::Range;
 /// Log entries between two snapshots where they are not the point: a few of them in each run.
 const SNAPSHOT_ENTRIES: u64 = 2_000;
 
-/// The same where they are: one every second or two of the load. A master that lags by two of them is sent one, and the log is gone one
-/// and two remainders later.
+/// The same where they are: one every second or two of the load. A master that lags by two of them
+/// is sent one, and the log is gone one and two remainders later.
 const SNAPSHOT_ENTRIES_LOW: u64 = 120;
 
 /// A mix.
@@ -86,7 +87,8 @@ pub fn all() -> Vec<Mix> {
         },
         Mix {
             name: "kills",
-            about: "kill -9 of one, some, most and all masters, under jobs that are counted on disk",
+            about: "kill -9 of one, some, most and all masters, \
+                    under jobs that are counted on disk",
             workloads: &[Registers, Jobs, Starts, Mine],
             nemeses: || {
                 let whom = [Who::Leader, Who::Follower, Who::Minority, Who::Majority, Who::All];
@@ -96,7 +98,8 @@ pub fn all() -> Vec<Mix> {
         },
         Mix {
             name: "crashes",
-            about: "masters, minions and supervisors die at every fault point of the code, and at random",
+            about: "masters, minions and supervisors die at every fault point of the code, \
+                    and at random",
             workloads: &[Registers, Reads, Starts, Mine, Keys],
             nemeses: || {
                 let mut nemeses: Vec<_> = Crash::everywhere(4 * SNAPSHOT_ENTRIES_LOW).collect();
@@ -115,7 +118,12 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Reads, Starts, Mine, Keys],
             nemeses: || {
                 let of = |who| Box::new(Power::of(&[who]));
-                vec![of(Who::Leader), of(Who::Majority), of(Who::All), Box::new(Power::of_a_minion())]
+                vec![
+                    of(Who::Leader),
+                    of(Who::Majority),
+                    of(Who::All),
+                    Box::new(Power::of_a_minion()),
+                ]
             },
             snapshot_entries: SNAPSHOT_ENTRIES_LOW,
             disks: true,
@@ -126,7 +134,10 @@ pub fn all() -> Vec<Mix> {
             about: "masters stand still and wake up with what they knew, while keys are revoked",
             workloads: &[Registers, Reads, Revoke, Jobs],
             nemeses: || {
-                vec![Box::new(Pause::new(&[Who::Leader, Who::Follower, Who::Minority, Who::Majority], 800..4_000))]
+                vec![Box::new(Pause::new(
+                    &[Who::Leader, Who::Follower, Who::Minority, Who::Majority],
+                    800..4_000,
+                ))]
             },
             ..PLAIN
         },
@@ -148,7 +159,9 @@ pub fn all() -> Vec<Mix> {
             name: "clocks",
             about: "wall clocks step and run at other rates, and the leader dies",
             workloads: &[Registers, Mine, Jobs, Reads],
-            nemeses: || vec![Box::new(Clock::default()), Box::new(Kill::new(&[Who::Leader], 200..800))],
+            nemeses: || {
+                vec![Box::new(Clock::default()), Box::new(Kill::new(&[Who::Leader], 200..800))]
+            },
             clocks: true,
             ..PLAIN
         },
@@ -162,7 +175,8 @@ pub fn all() -> Vec<Mix> {
         },
         Mix {
             name: "corruption",
-            about: "bit flips and truncation of log, tables, snapshots, MANIFEST and mark while a master is down",
+            about: "bit flips and truncation of log, tables, snapshots, \
+                    MANIFEST and mark while a master is down",
             workloads: &[Registers, Reads, Jobs, Set],
             nemeses: || vec![Box::new(Corrupt::every())],
             snapshot_entries: SNAPSHOT_ENTRIES_LOW,
@@ -170,7 +184,8 @@ pub fn all() -> Vec<Mix> {
         },
         Mix {
             name: "members",
-            about: "masters are demoted, promoted, removed and joined anew, also while the leader dies",
+            about: "masters are demoted, promoted, removed and joined anew, \
+                    also while the leader dies",
             workloads: &[Registers, Append, Reads],
             nemeses: || vec![Box::new(Membership::default()), Box::new(Etcd::default())],
             ..PLAIN
@@ -215,13 +230,17 @@ pub fn all() -> Vec<Mix> {
             about: "all minions at once: reconnecting, and bursts of jobs, while leaders die",
             workloads: &[Registers, Storms, Jobs],
             nemeses: || {
-                vec![Box::new(Storm::default()), Box::new(Kill::new(&[Who::Leader, Who::Follower], 500..1_500))]
+                vec![
+                    Box::new(Storm::default()),
+                    Box::new(Kill::new(&[Who::Leader, Who::Follower], 500..1_500)),
+                ]
             },
             ..PLAIN
         },
         Mix {
             name: "usurpers",
-            about: "the log of one that acknowledged is damaged, the others that did die, and the rest lag",
+            about: "the log of one that acknowledged is damaged, the others that did die, \
+                    and the rest lag",
             workloads: &[Registers, Reads, Append],
             nemeses: || vec![Box::new(Usurp::default())],
             calm_ms: 1_000..2_000,
@@ -229,7 +248,8 @@ pub fn all() -> Vec<Mix> {
         },
         Mix {
             name: "outages",
-            about: "a minion loses its power in the middle of its jobs, and the leader dies now and then",
+            about: "a minion loses its power in the middle of its jobs, \
+                    and the leader dies now and then",
             workloads: &[Registers, Starts, Jobs],
             nemeses: || {
                 let outage = || Box::new(Power::of_a_minion());
@@ -240,7 +260,8 @@ pub fn all() -> Vec<Mix> {
         },
         Mix {
             name: "files",
-            about: "masters lose their power, die, freeze, are cut off and are replaced in the middle of pushes",
+            about: "masters lose their power, die, freeze, are cut off and are replaced in the \
+                    middle of pushes",
             workloads: &[Registers, Pushes],
             nemeses: || {
                 vec![
@@ -262,7 +283,10 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Append, Reads, Revoke],
             nemeses: || {
                 let shapes = [Shape::Alone, Shape::Halves, Shape::OneWay, Shape::Flaky];
-                vec![Box::new(Partition::new(&shapes, 1_500..4_000)), Box::new(Kill::new(&[Who::Leader], 300..1_000))]
+                vec![
+                    Box::new(Partition::new(&shapes, 1_500..4_000)),
+                    Box::new(Kill::new(&[Who::Leader], 300..1_000)),
+                ]
             },
             wires: Wires::Switch(Weather::BAD),
             ..PLAIN
@@ -306,15 +330,22 @@ mod tests {
         for mix in &mixes {
             assert!(!mix.nemeses(false).is_empty() && !mix.workloads.is_empty(), "{}", mix.name);
             assert_eq!(mix.nemeses(true).len(), mix.nemeses(false).len() + 1, "{}", mix.name);
-            assert!(mix.workloads.contains(&Registers), "{}: write gaps are measured by them", mix.name);
+            assert!(
+                mix.workloads.contains(&Registers),
+                "{}: write gaps are measured by them",
+                mix.name
+            );
         }
         assert!(named("failover").is_some() && named("no such mix").is_none());
     }
 
     #[test]
     fn every_workload_is_in_some_mix() {
-        let used: BTreeSet<Workload> = all().iter().flat_map(|mix| mix.workloads.iter().copied()).collect();
-        for workload in [Append, Events, Jobs, Keys, Mine, Pushes, Reads, Registers, Revoke, Set, Starts, Storms] {
+        let used: BTreeSet<Workload> =
+            all().iter().flat_map(|mix| mix.workloads.iter().copied()).collect();
+        for workload in [
+            Append, Events, Jobs, Keys, Mine, Pushes, Reads, Registers, Revoke, Set, Starts, Storms,
+        ] {
             assert!(used.contains(&workload), "{}", workload.name());
         }
     }

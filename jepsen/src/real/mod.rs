@@ -1,8 +1,9 @@
-//! Whole clusters of real processes, as tests want them: brought up in a directory of their own, with helpers for tests.
+//! Whole clusters of real processes, as tests want them: brought up in a directory of their own,
+//! with helpers for tests.
 //!
-//! The processes are `ops/lab`'s [`Fleet`](saltern_lab::fleet::Fleet); this module adds what a test asks of them. Every wait is for a
-//! condition and has a deadline; every process dies with its [`World`]. Every process listens for faults
-//! ([`faults`]).
+//! The processes are `ops/lab`'s [`Fleet`](saltern_lab::fleet::Fleet); this module adds what a test
+//! asks of them. Every wait is for a condition and has a deadline; every process dies with its
+//! [`World`]. Every process listens for faults ([`faults`]).
 
 pub mod browser;
 pub mod disks;
@@ -32,11 +33,12 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-/// How long a burst may take to be settled after the last fault. A leader's election, a minion's move and a busy machine fit
-/// in many times.
+/// How long a burst may take to be settled after the last fault. A leader's election, a minion's
+/// move and a busy machine fit in many times.
 pub const SETTLE: Duration = Duration::from_secs(60);
 
-/// Lines for the masters of a test that an election would spoil: a busy machine causes none with this timing.
+/// Lines for the masters of a test that an election would spoil: a busy machine causes none with
+/// this timing.
 pub const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
 
 /// A cluster and the directory it lives in.
@@ -96,7 +98,8 @@ impl World {
     /// The number of the master that leads, as soon as master `asked` knows one.
     pub async fn leader(&self, asked: usize) -> anyhow::Result<usize> {
         let leader = eventually(async || {
-            let status = self.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?;
+            let status =
+                self.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?;
             status.value.leader.context("no master leads")
         })
         .await?;
@@ -110,7 +113,11 @@ impl World {
             let list = self.cluster.client(asked).get::<MinionList>("/v1/minions", "").await?;
             let view = list.value.minions.into_iter().find(|view| view.id.as_str() == minion);
             let view = view.with_context(|| format!("{minion} is not in the list"))?;
-            anyhow::ensure!(view.presence == Presence::Connected, "{minion} is {:?}", view.presence);
+            anyhow::ensure!(
+                view.presence == Presence::Connected,
+                "{minion} is {:?}",
+                view.presence
+            );
             view.master.context("it is attached somewhere")
         })
         .await?;
@@ -140,7 +147,8 @@ impl World {
         Ok(Burst::new(&self.dir.path().join(name), seconds)?)
     }
 
-    /// Waits until the burst is settled at each of these masters, and checks that all of them hold the same.
+    /// Waits until the burst is settled at each of these masters, and checks that all of them hold
+    /// the same.
     pub async fn settle(&self, burst: &Burst, masters: &[usize]) -> anyhow::Result<Tally> {
         let mut first: Option<Tally> = None;
         for number in masters {
@@ -163,7 +171,8 @@ impl World {
     /// Runs `saltern` with its API at these masters.
     pub fn saltern(&self, masters: &[usize], arguments: &[&str]) -> anyhow::Result<Output> {
         let sockets = masters.iter().map(|number| self.cluster.fleet.masters[*number].socket());
-        let servers: Vec<String> = sockets.map(|socket| format!("unix://{}", socket.display())).collect();
+        let servers: Vec<String> =
+            sockets.map(|socket| format!("unix://{}", socket.display())).collect();
         let mut command = Command::new(&self.cluster.fleet.binaries().cli);
         command.args(arguments).env("SALTERN_SERVER", servers.join(",")).env("NO_COLOR", "1");
         Ok(command.output()?)

@@ -83,7 +83,8 @@ impl Report {
             kind.1 += 1;
         }
         let operations = kinds.values().fold((0, 0), |all, kind| (all.0 + kind.0, all.1 + kind.1));
-        let led = history.iter().filter(|operation| matches!(operation.op, Op::Leads { .. })).count();
+        let led =
+            history.iter().filter(|operation| matches!(operation.op, Op::Leads { .. })).count();
         Self {
             mix: mix.name,
             options: options.clone(),
@@ -110,9 +111,13 @@ impl Report {
 
     /// The run in one line, for `saltern-jepsen results`.
     pub fn summary(&self) -> Value {
-        let short = |violation: &Violation| violation.to_string().chars().take(LETTERS_MAX).collect::<String>();
-        let struck =
-            self.struck.iter().map(|(name, row)| (name, json!({ "made": row.made, "observed": row.observed })));
+        let short = |violation: &Violation| {
+            violation.to_string().chars().take(LETTERS_MAX).collect::<String>()
+        };
+        let struck = self
+            .struck
+            .iter()
+            .map(|(name, row)| (name, json!({ "made": row.made, "observed": row.observed })));
         let kinds = self.kinds.iter().map(|(kind, (done, all))| (kind, json!([done, all])));
         let phases = self.phases.iter().map(|(phase, done, all)| (phase, json!([done, all])));
         let weather = self.weather.map(|felt| {
@@ -188,7 +193,8 @@ impl fmt::Display for Report {
         if let Some(Felt { carried, lost, doubled, overtaken, dropped }) = self.weather {
             writeln!(
                 f,
-                "weather: {carried} packets carried, {lost} lost, {doubled} twice, {overtaken} overtaken, {dropped} dropped"
+                "weather: {carried} packets carried, {lost} lost, {doubled} twice, \
+                 {overtaken} overtaken, {dropped} dropped"
             )?;
         }
         let gaps = &self.availability;
@@ -211,10 +217,18 @@ impl fmt::Display for Report {
         if let Some(kept) = &self.kept {
             writeln!(f, "logs and data are kept in {}", kept.display())?;
         }
-        let again = if self.verdict() == Verdict::Pass { String::new() } else { format!("; again: {}", self.replay) };
+        let again = if self.verdict() == Verdict::Pass {
+            String::new()
+        } else {
+            format!("; again: {}", self.replay)
+        };
         let mix = self.mix;
         let seed = self.options.seed;
         let took = self.took.as_secs_f64();
-        write!(f, "{mix}, seed {seed}: {} ({took:.1} s){again}", word(self.verdict()).to_uppercase())
+        write!(
+            f,
+            "{mix}, seed {seed}: {} ({took:.1} s){again}",
+            word(self.verdict()).to_uppercase()
+        )
     }
 }

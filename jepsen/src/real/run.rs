@@ -1,13 +1,15 @@
-//! One run of a mix: everything comes up, clients work, nemeses strike, everything heals, and every node is read.
+//! One run of a mix: everything comes up, clients work, nemeses strike, everything heals, and every
+//! node is read.
 //!
 //! ```text
 //!   quiet ─▶ faults: strike after strike, under load ─▶ healed, under load ─▶ clients end ─▶ final reads on every node ─▶ judge
 //! ```
 //!
-//! **It refuses** to call a run good in which a fault that was asked for was not observed or cannot be made here, fewer than 30 % of
-//! the operations of a phase or of a kind were carried out, nothing came of a workload, or the outcome of a write stayed unknown. What
-//! the seed decides is the plan; processes, disks and networks take their own time, so a second run of one seed is another run of the
-//! same plan.
+//! **It refuses** to call a run good in which a fault that was asked for was not observed or cannot
+//! be made here, fewer than 30 % of the operations of a phase or of a kind were carried out,
+//! nothing came of a workload, or the outcome of a write stayed unknown. What the seed decides is
+//! the plan; processes, disks and networks take their own time, so a second run of one seed is
+//! another run of the same plan.
 
 use super::inside::Absent;
 use super::mix::Mix;
@@ -36,7 +38,8 @@ const GUESTS: usize = 2;
 /// Minions of the swarm: enough to be on every master, few enough for two cores.
 const SWARM: usize = 20;
 
-/// How much of a run is quiet at its beginning, and under load after everything has healed, in percent.
+/// How much of a run is quiet at its beginning, and under load after everything has healed, in
+/// percent.
 const QUIET_PERCENT: u32 = 8;
 
 /// A quiet phase is at least this long.
@@ -54,8 +57,8 @@ const LOOK: Duration = Duration::from_millis(100);
 /// How long clients may take to end: what they are at, with all its attempts.
 const CLIENTS_END: Duration = Duration::from_secs(90);
 
-/// How long minions may take to work through a master once everything has healed: three times what one takes to leave a master that
-/// stands still.
+/// How long minions may take to work through a master once everything has healed: three times what
+/// one takes to leave a master that stands still.
 const ATTACHED_WITHIN: Duration = Duration::from_secs(60);
 
 /// What is asked for.
@@ -94,8 +97,8 @@ pub fn absent(error: &anyhow::Error) -> Option<Absent> {
     }
 }
 
-/// Runs a mix in a directory of its own, which stays when something is wrong. This process must be in the namespaces of a run
-/// ([`super::inside`]).
+/// Runs a mix in a directory of its own, which stays when something is wrong. This process must be
+/// in the namespaces of a run ([`super::inside`]).
 pub async fn run(mix: &Mix, options: &Options) -> anyhow::Result<Done> {
     let dir = tempfile::Builder::new().prefix("saltern-real-").tempdir()?;
     match run_in(mix, options, dir.path()).await {
@@ -108,7 +111,10 @@ pub async fn run(mix: &Mix, options: &Options) -> anyhow::Result<Done> {
         Err(error) if absent(&error).is_some() => Err(error),
         Err(error) => {
             let again = replay(mix, options);
-            Err(error.context(format!("logs and data are kept in {}; again: {again}", keep(dir).display())))
+            Err(error.context(format!(
+                "logs and data are kept in {}; again: {again}",
+                keep(dir).display()
+            )))
         }
     }
 }
@@ -123,11 +129,13 @@ pub fn replay(mix: &Mix, options: &Options) -> String {
     let Options { seed, time, masters, power, planted, readers } = options;
     let power = if *power { " --power" } else { "" };
     let planted = planted.as_ref().map(|name| format!(" --planted {name}")).unwrap_or_default();
-    let readers = if *readers == reads::CLIENTS { String::new() } else { format!(" --readers {readers}") };
+    let readers =
+        if *readers == reads::CLIENTS { String::new() } else { format!(" --readers {readers}") };
     let name = mix.name;
     let seconds = time.as_secs();
     format!(
-        "saltern-jepsen real --mix {name} --seed {seed} --seconds {seconds} --masters {masters}{power}{planted}{readers}"
+        "saltern-jepsen real --mix {name} --seed {seed} --seconds {seconds} --masters \
+         {masters}{power}{planted}{readers}"
     )
 }
 
@@ -161,7 +169,8 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
     if let Some(swarm) = &mut testbed.swarm {
         failover::wait_for_all(&load, swarm, ATTACHED_WITHIN).await;
     }
-    // Guests enrol anew whenever their keys are gone, which is no decision; they end before the last look.
+    // Guests enrol anew whenever their keys are gone, which is no decision; they end before the
+    // last look.
     for guest in &mut testbed.cluster.fleet.minions[WORKERS..] {
         guest.process = None;
     }
@@ -169,18 +178,29 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
     settle::read_all(&load).await?;
     let history = load.site.history.operations();
     let weather = testbed.net.weather();
-    let report = Report::new(mix, options, &history, struck, skipped, testbed.power_cycles, weather, load.site.now());
+    let report = Report::new(
+        mix,
+        options,
+        &history,
+        struck,
+        skipped,
+        testbed.power_cycles,
+        weather,
+        load.site.now(),
+    );
     drop(testbed);
     Ok(Done { history, report })
 }
 
-/// The report of a run in which a process no longer comes up: there is no settling and there are no final reads.
+/// The report of a run in which a process no longer comes up: there is no settling and there are no
+/// final reads.
 fn ended_early(mix: &Mix, options: &Options, testbed: &Testbed, load: &Load) -> Done {
     let history = load.site.history.operations();
     let weather = testbed.net.weather();
     let now = load.site.now();
     let struck = BTreeMap::new();
-    let report = Report::new(mix, options, &history, struck, Vec::new(), testbed.power_cycles, weather, now);
+    let report =
+        Report::new(mix, options, &history, struck, Vec::new(), testbed.power_cycles, weather, now);
     Done { history, report }
 }
 
@@ -247,7 +267,11 @@ async fn under_load(
 }
 
 /// One fault from beginning to end. Gives whether it was observed.
-async fn strike(nemesis: &mut dyn Nemesis, testbed: &mut Testbed, load: &Load) -> anyhow::Result<bool> {
+async fn strike(
+    nemesis: &mut dyn Nemesis,
+    testbed: &mut Testbed,
+    load: &Load,
+) -> anyhow::Result<bool> {
     let site = &load.site;
     let asked = site.now();
     testbed.harmed = None;
@@ -267,7 +291,8 @@ async fn strike(nemesis: &mut dyn Nemesis, testbed: &mut Testbed, load: &Load) -
         seen = nemesis.observed(testbed).await?;
     }
     if let Err(error) = nemesis.heal(testbed).await {
-        // A fault that does not heal is a finding of its own, and the run goes on for what else it may show.
+        // A fault that does not heal is a finding of its own, and the run goes on for what else it
+        // may show.
         testbed.not_up(nemesis.name(), format!("{words}: {error:#}"));
     }
     tracing::info!(at_ms = site.now().as_millis(), seen, "healed");
@@ -278,7 +303,8 @@ async fn strike(nemesis: &mut dyn Nemesis, testbed: &mut Testbed, load: &Load) -
     Ok(observed)
 }
 
-/// Prolongs a phase in which clients have carried out too little: on a busy machine faults take longer, and the calm between them does not.
+/// Prolongs a phase in which clients have carried out too little: on a busy machine faults take
+/// longer, and the calm between them does not.
 async fn overtime(load: &Load) {
     for _ in 0..OVERTIME_SECONDS_MAX {
         if check::shows_enough(&load.site.history.operations()) {
@@ -295,11 +321,16 @@ async fn pause(testbed: &mut Testbed, ms: &Range<u64>) {
 
 fn phase(load: &Load, phase: &str) {
     tracing::info!(at_ms = load.site.now().as_millis(), "phase {phase}");
-    load.site.record("nemesis", Op::Phase { phase: phase.to_owned() }, Outcome::Done(0), load.site.now());
+    load.site.record(
+        "nemesis",
+        Op::Phase { phase: phase.to_owned() },
+        Outcome::Done(0),
+        load.site.now(),
+    );
 }
 
-/// Everything that a history breaks, and everything that a run of a mix left open: faults that were not observed or cannot be made
-/// here, and workloads of which nothing came.
+/// Everything that a history breaks, and everything that a run of a mix left open: faults that were
+/// not observed or cannot be made here, and workloads of which nothing came.
 pub fn judge(
     mix: &Mix,
     history: &[Operation],
@@ -308,15 +339,20 @@ pub fn judge(
 ) -> Vec<Violation> {
     let mut violations = check::check(history);
     for cause in skipped {
-        violations.push(Violation::Empty(format!("a fault of this mix cannot be made here: {cause}")));
+        violations
+            .push(Violation::Empty(format!("a fault of this mix cannot be made here: {cause}")));
     }
     for workload in shown::missing(mix.workloads, history) {
-        violations.push(Violation::Empty(format!("nothing came of the workload {:?}", workload.name())));
+        violations
+            .push(Violation::Empty(format!("nothing came of the workload {:?}", workload.name())));
     }
     for (name, row) in struck {
         if row.observed < row.made {
-            let cause =
-                format!("{} of {} faults of the kind {name:?} were not observed", row.made - row.observed, row.made);
+            let cause = format!(
+                "{} of {} faults of the kind {name:?} were not observed",
+                row.made - row.observed,
+                row.made
+            );
             violations.push(Violation::Empty(cause));
         }
     }
@@ -333,7 +369,14 @@ mod tests {
         let mix = super::super::mix::named("failover").expect("it is there");
         let at = |process: &str, op: Op, begun_ns: u64| {
             let ended_ns = begun_ns as i64 + 1;
-            Operation { process: process.into(), op, ok: true, revision: begun_ns, begun_ns, ended_ns }
+            Operation {
+                process: process.into(),
+                op,
+                ok: true,
+                revision: begun_ns,
+                begun_ns,
+                ended_ns,
+            }
         };
         let victims = BTreeSet::from(["m1".to_owned()]);
         let values = BTreeMap::from([("r".to_owned(), 1)]);
@@ -354,10 +397,19 @@ mod tests {
         history.remove(3);
         for (found, wanted) in [
             (judge(&mix, &history, &struck(1), &[]), "nothing came of the workload \"reads\""),
-            (judge(&mix, &history, &struck(1), &["slow disk: no throttle".into()]), "slow disk: no throttle"),
-            (judge(&mix, &history, &struck(0), &[]), "1 of 1 faults of the kind \"kill\" were not observed"),
+            (
+                judge(&mix, &history, &struck(1), &["slow disk: no throttle".into()]),
+                "slow disk: no throttle",
+            ),
+            (
+                judge(&mix, &history, &struck(0), &[]),
+                "1 of 1 faults of the kind \"kill\" were not observed",
+            ),
         ] {
-            assert!(found.iter().any(|violation| violation.to_string().contains(wanted)), "{wanted}: {found:?}");
+            assert!(
+                found.iter().any(|violation| violation.to_string().contains(wanted)),
+                "{wanted}: {found:?}"
+            );
             assert_eq!(Verdict::of(&found), Verdict::Unknown);
         }
     }

@@ -1,4 +1,5 @@
-//! The end of a run: waits until no job is open, and reads what every master and every minion's disk hold.
+//! The end of a run: waits until no job is open, and reads what every master and every minion's
+//! disk hold.
 
 use super::workload::{Load, append, keys, mine, registers, starts};
 use crate::real::execution_log;
@@ -16,7 +17,8 @@ use saltern_wire::{JobId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long open jobs may take to be settled: what is left of their time to live at most, and a sweep after it.
+/// How long open jobs may take to be settled: what is left of their time to live at most, and a
+/// sweep after it.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(130);
 
 /// How long one read of the end is tried.
@@ -28,13 +30,15 @@ const READERS: usize = 6;
 /// Jobs of one page.
 const PAGE: usize = 500;
 
-/// Waits until every master says that no job is open. What is open after that is read as open, and the checker complains.
+/// Waits until every master says that no job is open. What is open after that is read as open, and
+/// the checker complains.
 pub async fn wait_until_settled(site: &Site) {
     let settled = async {
         for number in 0..site.masters() {
             loop {
                 let mut client = site.client_of(number);
-                let page = client.get::<JobPage>("/v1/jobs?active=true&limit=1", "consistent=true").await;
+                let page =
+                    client.get::<JobPage>("/v1/jobs?active=true&limit=1", "consistent=true").await;
                 if page.is_ok_and(|page| page.value.jobs.is_empty()) {
                     break;
                 }
@@ -58,7 +62,8 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
     }
     let mut listed = Vec::new();
     for (number, port) in load.ports.iter().enumerate() {
-        let jobs = list(site, number).await.with_context(|| format!("the jobs of {}", port.master))?;
+        let jobs =
+            list(site, number).await.with_context(|| format!("the jobs of {}", port.master))?;
         let ours = |job: &&JobSummary| is_ours(job);
         jids.extend(jobs.iter().filter(ours).map(|job| job.jid));
         listed.push(append::of(&jobs));
@@ -70,7 +75,9 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
             let lists = listed[number].get(round).cloned().unwrap_or_default();
             site.history.note(&port.master, Op::FinalLists { round: *round, lists }, 0, at);
         }
-        read_master(load, number, &jids).await.with_context(|| format!("what {} holds", port.master))?;
+        read_master(load, number, &jids)
+            .await
+            .with_context(|| format!("what {} holds", port.master))?;
     }
     super::workload::pushes::read_all(load).await;
     read_marks(site)?;
@@ -89,8 +96,11 @@ async fn list(site: &Site, number: usize) -> anyhow::Result<Vec<JobSummary>> {
     let mut before = String::new();
     loop {
         let path = format!("/v1/jobs?limit={PAGE}{before}");
-        let page =
-            again(|| async { site.client_of(number).get::<JobPage>(&path, "consistent=true").await }).await?.value;
+        let page = again(|| async {
+            site.client_of(number).get::<JobPage>(&path, "consistent=true").await
+        })
+        .await?
+        .value;
         jobs.extend(page.jobs);
         match page.next {
             Some(next) => before = format!("&before={next}"),
@@ -103,13 +113,26 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
     let site = &load.site;
     let master = &load.ports[number].master;
     let client = || -> Client { site.client_of(number) };
-    let keys = again(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await }).await?.value;
+    let keys =
+        again(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await })
+            .await?
+            .value;
     let at = site.now();
     site.history.note(master, Op::FinalKeys { keys: keys::states(&keys) }, 0, at);
-    let settings = again(|| async { client().get::<Value>("/v1/config", "consistent=true").await }).await?.value;
-    site.history.note(master, Op::FinalRegisters { values: registers::values(&settings) }, 0, site.now());
+    let settings = again(|| async { client().get::<Value>("/v1/config", "consistent=true").await })
+        .await?
+        .value;
+    site.history.note(
+        master,
+        Op::FinalRegisters { values: registers::values(&settings) },
+        0,
+        site.now(),
+    );
     let path = format!("/v1/mine?kind=glob&target=*&function={FUNCTION}");
-    let entries = again(|| async { client().get::<Vec<MineEntry>>(&path, "consistent=true").await }).await?.value;
+    let entries =
+        again(|| async { client().get::<Vec<MineEntry>>(&path, "consistent=true").await })
+            .await?
+            .value;
     let mut counters: BTreeMap<String, u64> = mine::numbers(&entries);
     counters.retain(|minion, _| load.workers.contains(minion));
     site.history.note(master, Op::FinalMine { counters }, 0, site.now());
@@ -119,18 +142,29 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
         let (jid, view) = read?;
         let seen = view.as_ref().map(jobs::seen);
         ensure!(seen != Some(None), "{master} shows another job as {jid}: {view:?}");
-        site.history.note(master, Op::FinalJob { jid: jid.to_string(), job: seen.flatten() }, 0, at);
+        site.history.note(
+            master,
+            Op::FinalJob { jid: jid.to_string(), job: seen.flatten() },
+            0,
+            at,
+        );
     }
     Ok(())
 }
 
-async fn read_job(site: &Site, number: usize, jid: JobId) -> anyhow::Result<(JobId, Option<JobView>)> {
+async fn read_job(
+    site: &Site,
+    number: usize,
+    jid: JobId,
+) -> anyhow::Result<(JobId, Option<JobView>)> {
     let path = format!("/v1/jobs/{jid}");
     let end = site.now() + READ_TIMEOUT;
     loop {
         match site.client_of(number).get::<JobView>(&path, "").await {
             Ok(answer) => return Ok((jid, Some(answer.value))),
-            Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::NotFound => return Ok((jid, None)),
+            Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::NotFound => {
+                return Ok((jid, None));
+            }
             Err(error) if site.now() > end => return Err(error).context(jid.to_string()),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
@@ -183,10 +217,16 @@ fn read_batches(site: &Site) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(site.dir.join(starts::BATCH_LOGS))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let (token, size) = name.split_once('.').with_context(|| format!("{name} is not named TOKEN.SIZE"))?;
+        let (token, size) =
+            name.split_once('.').with_context(|| format!("{name} is not named TOKEN.SIZE"))?;
 
         let executions = execution_log::read(&entry.path())?;
-        site.history.note("disk", Op::BatchRan { token: token.to_owned(), size: size.parse()?, executions }, 0, at);
+        site.history.note(
+            "disk",
+            Op::BatchRan { token: token.to_owned(), size: size.parse()?, executions },
+            0,
+            at,
+        );
     }
     Ok(())
 }

@@ -18,11 +18,12 @@ use std::time::Duration;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
-/// How long one attempt may take before its outcome is taken for unknown and asked for again: longer than a client waits for
-/// a silent master.
+/// How long one attempt may take before its outcome is taken for unknown and asked for again:
+/// longer than a client waits for a silent master.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// How long the outcome of one write is asked for. All masters dying, and an election, fit in many times.
+/// How long the outcome of one write is asked for. All masters dying, and an election, fit in many
+/// times.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pause before an outcome is asked for again.
@@ -58,7 +59,8 @@ pub enum Written<T> {
     Done(Answer<T>),
     /// It was not, and will not be: nothing reached a master.
     Refused,
-    /// A master said that there is nothing to do, or that it will not do it: its answer under this request id.
+    /// A master said that there is nothing to do, or that it will not do it: its answer under this
+    /// request id.
     Denied,
     /// No master could say in time.
     Unknown,
@@ -83,7 +85,8 @@ impl Site {
         Arc::clone(&self.gate).read_owned().await
     }
 
-    /// Waits until every client that asks for its [`turn`](Self::turn) rests, and keeps it so as long as the answer lives.
+    /// Waits until every client that asks for its [`turn`](Self::turn) rests, and keeps it so as
+    /// long as the answer lives.
     pub async fn rest_all(&self, within: Duration) -> Option<OwnedRwLockWriteGuard<()>> {
         tokio::time::timeout(within, Arc::clone(&self.gate).write_owned()).await.ok()
     }
@@ -104,7 +107,8 @@ impl Site {
     pub fn client(&self, rng: &mut ChaCha8Rng, request: Option<RequestId>) -> Client {
         let count = self.sockets.len();
         let first = rng.random_range(0..self.sockets.len());
-        let servers = (0..count).map(|step| Server::Unix(self.sockets[(first + step) % count].clone()));
+        let servers =
+            (0..count).map(|step| Server::Unix(self.sockets[(first + step) % count].clone()));
         Client::new(servers.collect(), Arc::new(SystemEntropy), request)
     }
 
@@ -132,7 +136,8 @@ impl Site {
         }
     }
 
-    /// Posts `body` to `path` under one request id, and asks until the outcome is known: also when the run ends meanwhile.
+    /// Posts `body` to `path` under one request id, and asks until the outcome is known: also when
+    /// the run ends meanwhile.
     pub async fn write<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> Written<T>
     where
         B: Serialize + Sync,
@@ -150,7 +155,13 @@ impl Site {
         self.until_known(Verb::Put, rng, path, body).await
     }
 
-    async fn until_known<B, T>(&self, verb: Verb, rng: &mut ChaCha8Rng, path: &str, body: &B) -> Written<T>
+    async fn until_known<B, T>(
+        &self,
+        verb: Verb,
+        rng: &mut ChaCha8Rng,
+        path: &str,
+        body: &B,
+    ) -> Written<T>
     where
         B: Serialize + Sync,
         T: DeserializeOwned + Send,
@@ -170,7 +181,8 @@ impl Site {
                 Ok(Ok(answer)) => return Written::Done(answer),
                 Ok(Err(error)) if is_denied(&error) => return Written::Denied,
                 Ok(Err(error)) if is_refused(&error) && !unsure => return Written::Refused,
-                // No quorum now says nothing about an earlier attempt that may have been carried out.
+                // No quorum now says nothing about an earlier attempt that may have been carried
+                // out.
                 Ok(Err(_)) | Err(_) => unsure = true,
             }
             if self.now() > deadline {
@@ -181,7 +193,10 @@ impl Site {
     }
 
     /// Reads once. Reads have no outcome to find out.
-    pub async fn read<T>(&self, ask: impl Future<Output = Result<Answer<T>, ClientError>>) -> Option<Answer<T>> {
+    pub async fn read<T>(
+        &self,
+        ask: impl Future<Output = Result<Answer<T>, ClientError>>,
+    ) -> Option<Answer<T>> {
         tokio::time::timeout(ATTEMPT_TIMEOUT, ask).await.ok()?.ok()
     }
 
@@ -194,7 +209,14 @@ impl Site {
             Outcome::Unknown => (false, 0, NEVER),
         };
         let process = process.to_owned();
-        self.history.push(Operation { process, op, ok, revision, begun_ns: nanos(begun), ended_ns });
+        self.history.push(Operation {
+            process,
+            op,
+            ok,
+            revision,
+            begun_ns: nanos(begun),
+            ended_ns,
+        });
     }
 }
 
@@ -209,8 +231,8 @@ pub enum Outcome {
     Unknown,
 }
 
-/// Whether a master judged the write itself. A request id has one answer, so this is the answer, also after attempts that may
-/// have been carried out: the checker complains if they were.
+/// Whether a master judged the write itself. A request id has one answer, so this is the answer,
+/// also after attempts that may have been carried out: the checker complains if they were.
 fn is_denied(error: &ClientError) -> bool {
     let ClientError::Refused { failure } = error else { return false };
     match failure.code {
@@ -220,7 +242,10 @@ fn is_denied(error: &ClientError) -> bool {
         | ApiErrorCode::Denied
         | ApiErrorCode::Forbidden
         | ApiErrorCode::Conflict => true,
-        ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Busy | ApiErrorCode::Internal => false,
+        ApiErrorCode::NoQuorum
+        | ApiErrorCode::Unknown
+        | ApiErrorCode::Busy
+        | ApiErrorCode::Internal => false,
     }
 }
 
@@ -229,7 +254,9 @@ fn is_refused(error: &ClientError) -> bool {
     match error {
         // The client says "unknown" when anything was sent to a master that did not answer.
         ClientError::Unreachable { .. } | ClientError::Forbidden { .. } => true,
-        ClientError::Refused { failure } => !matches!(failure.code, ApiErrorCode::Unknown | ApiErrorCode::Internal),
+        ClientError::Refused { failure } => {
+            !matches!(failure.code, ApiErrorCode::Unknown | ApiErrorCode::Internal)
+        }
         ClientError::Malformed { .. } => false,
     }
 }

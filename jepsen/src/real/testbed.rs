@@ -1,12 +1,14 @@
-//! The testbed of one run: hosts, disks, masters, minions and a swarm on them, and what every nemesis does to them.
+//! The testbed of one run: hosts, disks, masters, minions and a swarm on them, and what every
+//! nemesis does to them.
 //!
 //! ```text
 //!   Testbed { net, disks, cluster, swarm, site }     nemeses strike it, one after the other; clients hold its Site
 //! ```
 //!
-//! **Invariants.** A killed process is waited for: a death that was not seen did not happen. A started one must come up and serve; if
-//! it does not, the history says so, with the end of its log. Masters that may be without a majority are marked ([`Apart`]) before they
-//! are cut off and until every master serves again.
+//! **Invariants.** A killed process is waited for: a death that was not seen did not happen. A
+//! started one must come up and serve; if it does not, the history says so, with the end of its
+//! log. Masters that may be without a majority are marked ([`Apart`]) before they are cut off and
+//! until every master serves again.
 
 use super::inside::Absent;
 use super::net::{self, Net, Wires};
@@ -32,10 +34,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long a master may take from its start to a consistent read, and a swarm to work, on a busy machine.
+/// How long a master may take from its start to a consistent read, and a swarm to work, on a busy
+/// machine.
 pub const UP_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How long a process may take to stop: none of its threads waits for the kernel longer than a write to its disk takes.
+/// How long a process may take to stop: none of its threads waits for the kernel longer than a
+/// write to its disk takes.
 const FREEZE_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long a master may take to say how it sees the cluster.
@@ -125,7 +129,8 @@ pub struct Down(pub String);
 
 /// The testbed.
 pub struct Testbed {
-    /// Masters and minions. Declared first, so that its processes end before their disks and hosts go.
+    /// Masters and minions. Declared first, so that its processes end before their disks and hosts
+    /// go.
     pub cluster: Cluster,
     /// The swarm.
     pub swarm: Option<Swarm>,
@@ -155,8 +160,8 @@ impl Testbed {
     /// Brings everything up in `dir`.
     pub async fn lay(wanted: Layout, dir: &Path) -> anyhow::Result<Self> {
         let minions = wanted.workers + wanted.guests;
-        let net =
-            Net::lay(wanted.masters, minions, wanted.wires, wanted.seed).map_err(|error| Absent(error.to_string()))?;
+        let net = Net::lay(wanted.masters, minions, wanted.wires, wanted.seed)
+            .map_err(|error| Absent(error.to_string()))?;
         let with_disks = (0..wanted.masters).map(Member::Master).chain([Member::Minion(0)]);
         let disks = if wanted.disks { Some(Disks::make(dir, with_disks)?) } else { None };
         let found = Binaries::find()?;
@@ -193,7 +198,8 @@ impl Testbed {
             programs: Some(programs),
             ..Plan::default()
         };
-        let mut cluster = Cluster::bring_up_masters(plan, &mut |what| tracing::info!("{what}")).await?;
+        let mut cluster =
+            Cluster::bring_up_masters(plan, &mut |what| tracing::info!("{what}")).await?;
         for minion in &mut cluster.fleet.minions {
             super::nemesis::clock::forget(&mut minion.environment);
         }
@@ -242,14 +248,20 @@ impl Testbed {
             count: self.wanted.swarm,
             workers: Some(1),
             dir: self.dir.join("swarm"),
-            masters: fleet.masters.iter().map(|master| format!("{}:{port}", master.address)).collect(),
+            masters: fleet
+                .masters
+                .iter()
+                .map(|master| format!("{}:{port}", master.address))
+                .collect(),
             ca_fingerprint: self.cluster.ca_fingerprint.clone(),
             extra: String::new(),
             per_second: SWARM_PER_SECOND,
         };
         let count = self.wanted.swarm;
         let mut swarm = Swarm::start(&wanted)?;
-        swarm.wait("every key to be pending", UP_TIMEOUT, |figures| figures.pending == count).await?;
+        swarm
+            .wait("every key to be pending", UP_TIMEOUT, |figures| figures.pending == count)
+            .await?;
         self.cluster.accept_all(0).await?;
         swarm.wait("the swarm to work", UP_TIMEOUT, |figures| figures.ready == count).await?;
         self.swarm = Some(swarm);
@@ -302,9 +314,15 @@ impl Testbed {
     }
 
     /// The same, for a caller that has looked up the leader already.
-    pub fn draw_beside(&mut self, leader: Option<usize>, count: usize, with_leader: bool) -> Vec<usize> {
+    pub fn draw_beside(
+        &mut self,
+        leader: Option<usize>,
+        count: usize,
+        with_leader: bool,
+    ) -> Vec<usize> {
         use rand::seq::SliceRandom;
-        let mut all: Vec<usize> = (0..self.masters()).filter(|number| Some(*number) != leader).collect();
+        let mut all: Vec<usize> =
+            (0..self.masters()).filter(|number| Some(*number) != leader).collect();
         all.shuffle(&mut self.rng);
         match leader {
             Some(leader) if with_leader => all.insert(0, leader),
@@ -332,11 +350,13 @@ impl Testbed {
 
     /// A client of the masters but these.
     pub fn client_without(&self, without: &[usize]) -> Client {
-        let others: Vec<usize> = self.running().into_iter().filter(|number| !without.contains(number)).collect();
+        let others: Vec<usize> =
+            self.running().into_iter().filter(|number| !without.contains(number)).collect();
         self.cluster.client_of(&others)
     }
 
-    /// From here on the fault that is being made hurts: gaps count from its first harm, and not from the search for whom to harm.
+    /// From here on the fault that is being made hurts: gaps count from its first harm, and not
+    /// from the search for whom to harm.
     pub fn harm(&mut self) {
         let now = self.site.now();
         self.harmed.get_or_insert(now);
@@ -374,7 +394,10 @@ impl Testbed {
     pub async fn freeze(&mut self, number: usize) -> anyhow::Result<bool> {
         self.harm();
         let process = self.cluster.fleet.masters[number].process.as_ref();
-        Ok(process.with_context(|| format!("{} does not run", self.name(number)))?.freeze_whole(FREEZE_WITHIN).await)
+        Ok(process
+            .with_context(|| format!("{} does not run", self.name(number)))?
+            .freeze_whole(FREEZE_WITHIN)
+            .await)
     }
 
     /// Lets a master go on.
@@ -400,12 +423,14 @@ impl Testbed {
         self.site.record("nemesis", op, Outcome::Refused, self.site.now());
     }
 
-    /// Starts the masters that do not run and waits until every master serves: the end of a fault. One that ended by itself, or does not
-    /// serve, is a finding.
+    /// Starts the masters that do not run and waits until every master serves: the end of a fault.
+    /// One that ended by itself, or does not serve, is a finding.
     pub async fn make_whole(&mut self) -> anyhow::Result<()> {
         for number in 0..self.masters() {
             let name = self.name(number);
-            if let Some(ended) = self.cluster.fleet.masters[number].process.as_mut().and_then(Process::ended) {
+            if let Some(ended) =
+                self.cluster.fleet.masters[number].process.as_mut().and_then(Process::ended)
+            {
                 self.not_up(&name, format!("it ended by itself: {ended}"));
                 self.cluster.fleet.masters[number].process = None;
             }
@@ -454,7 +479,8 @@ impl Testbed {
 
     /// Accepts one key.
     pub async fn accept(&self, minion: &str) -> anyhow::Result<()> {
-        let decision = KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true };
+        let decision =
+            KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true };
         self.client().post::<_, KeyChanges>("/v1/keys/accept", &decision).await?;
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! What a campaign has to show: its volumes and its limits, each beside what was measured. Pure.
 //!
-//! **Invariant.** A limit that was not measured counts as missed: an incomplete campaign fails, and says what it lacks.
+//! **Invariant.** A limit that was not measured counts as missed: an incomplete campaign fails, and
+//! says what it lacks.
 
 use saltern_lab::measure::Spread;
 use std::fmt;
@@ -26,7 +27,8 @@ const WRITE_GAP_MS_MAX: [u64; 3] = [700, 2_000, 5_000];
 /// Minions after their master's kill: 99 % of the gaps, in milliseconds.
 const MINION_GAP_MS_MAX: u64 = 5_000;
 
-/// The first write after the whole cluster lost its power and the last master is back, in milliseconds.
+/// The first write after the whole cluster lost its power and the last master is back, in
+/// milliseconds.
 const WHOLE_CLUSTER_MS_MAX: u64 = 10_000;
 
 /// What a campaign came to, as far as there are limits for it.
@@ -79,7 +81,12 @@ impl Limit {
         Self { what, asked: format!("≥ {min}"), measured: measured.to_string(), is_kept }
     }
 
-    fn gap(what: &'static str, asked: String, gaps: &[u64], is_kept: impl Fn(Spread) -> bool) -> Self {
+    fn gap(
+        what: &'static str,
+        asked: String,
+        gaps: &[u64],
+        is_kept: impl Fn(Spread) -> bool,
+    ) -> Self {
         let spread = Spread::of(gaps);
         let measured = spread.map_or("–".into(), |Spread { count, p50, p99, max, .. }| {
             format!("p50 {p50} ms, p99 {p99} ms, longest {max} ms, of {count}")
@@ -103,7 +110,9 @@ impl fmt::Display for Limit {
 pub fn limits(figures: &Figures) -> Vec<Limit> {
     let [p50_max, p99_max, longest_max] = WRITE_GAP_MS_MAX;
     let [caught, bugs] = figures.planted;
-    let killed = format!("p50 ≤ {p50_max} ms, p99 ≤ {p99_max} ms, longest ≤ {longest_max} ms, of ≥ {FAILOVERS_MIN}");
+    let killed = format!(
+        "p50 ≤ {p50_max} ms, p99 ≤ {p99_max} ms, longest ≤ {longest_max} ms, of ≥ {FAILOVERS_MIN}"
+    );
     let is_short = |gaps: Spread| {
         let enough = gaps.count as u64 >= FAILOVERS_MIN;
         enough && gaps.p50 <= p50_max && gaps.p99 <= p99_max && gaps.max <= longest_max
@@ -121,9 +130,12 @@ pub fn limits(figures: &Figures) -> Vec<Limit> {
         Limit::gap("minion gap after its master's kill", minions, &figures.minions_ms, |gaps| {
             gaps.p99 <= MINION_GAP_MS_MAX
         }),
-        Limit::gap("first write after the whole cluster lost power", whole, &figures.whole_cluster_ms, |gaps| {
-            gaps.max <= WHOLE_CLUSTER_MS_MAX
-        }),
+        Limit::gap(
+            "first write after the whole cluster lost power",
+            whole,
+            &figures.whole_cluster_ms,
+            |gaps| gaps.max <= WHOLE_CLUSTER_MS_MAX,
+        ),
     ]
 }
 
@@ -153,12 +165,18 @@ mod tests {
     #[test]
     fn a_campaign_that_has_everything_keeps_every_limit() {
         assert_eq!(broken(&whole()), Vec::<String>::new());
-        assert_eq!(broken(&Figures { planted: [0, 12], ..Figures::default() }).len(), 9, "nothing was measured");
+        assert_eq!(
+            broken(&Figures { planted: [0, 12], ..Figures::default() }).len(),
+            9,
+            "nothing was measured"
+        );
     }
 
     #[test]
     fn each_limit_is_broken_by_its_own_figure() {
-        let gaps = |median: u64, high: u64, longest: u64| [vec![median; 150], vec![high; 49], vec![longest]].concat();
+        let gaps = |median: u64, high: u64, longest: u64| {
+            [vec![median; 150], vec![high; 49], vec![longest]].concat()
+        };
         for (spoilt, wanted) in [
             (Figures { seeds: 499, ..whole() }, "| simulated seeds | ≥ 500 | 499 | **no** |"),
             (Figures { operations: 299_999, ..whole() }, "operations"),

@@ -64,13 +64,19 @@ fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
     counts
 }
 
-/// What became of each kind of operation: name, carried out, refused, unknown, and how long those took that were carried out.
+/// What became of each kind of operation: name, carried out, refused, unknown, and how long those
+/// took that were carried out.
 pub fn kinds(operations: &[Operation]) -> Vec<(String, [u64; 3], Option<Spread>)> {
     let mut kinds: BTreeMap<String, ([u64; 3], Vec<u64>)> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
         let (counts, took) = kinds.entry(operation.op.name()).or_default();
         counts[if operation.ok { 0 } else { 1 + usize::from(operation.is_unknown()) }] += 1;
-        took.extend(operation.ended().filter(|_| operation.ok).map(|end| ms(end.saturating_sub(operation.begun_ns))));
+        took.extend(
+            operation
+                .ended()
+                .filter(|_| operation.ok)
+                .map(|end| ms(end.saturating_sub(operation.begun_ns))),
+        );
     }
     kinds.into_iter().map(|(name, (counts, took))| (name, counts, Spread::of(&took))).collect()
 }

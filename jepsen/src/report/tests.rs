@@ -1,4 +1,5 @@
-//! Pages: everything in one file, nothing that runs, whatever a history contains; and the operations that show an anomaly.
+//! Pages: everything in one file, nothing that runs, whatever a history contains; and the
+//! operations that show an anomaly.
 
 use super::series::{self, kinds};
 use super::{Run, page};
@@ -23,7 +24,12 @@ fn history() -> Vec<Operation> {
         at("nemesis", Op::Strike { strike: words.into(), victims }, begun, ended)
     };
     let works = |name: &str, master: Option<&str>, when| {
-        at("watch", Op::Works { minion: name.into(), master: master.map(str::to_owned) }, when, when)
+        at(
+            "watch",
+            Op::Works { minion: name.into(), master: master.map(str::to_owned) },
+            when,
+            when,
+        )
     };
     let mut history: Vec<Operation> = (1..=400).map(|number| set(number, number * 50)).collect();
     history.extend([
@@ -47,13 +53,13 @@ fn history() -> Vec<Operation> {
 fn a_series_counts_what_happened_in_each_step() {
     let series = series::of(&history());
     assert_eq!((series.length_ms, series.step_ms), (20_010, 250));
-    let total = series
-        .moments
-        .iter()
-        .fold([0, 0, 0], |sum, step| [sum[0] + step.done, sum[1] + step.refused, sum[2] + step.unknown]);
+    let total = series.moments.iter().fold([0, 0, 0], |sum, step| {
+        [sum[0] + step.done, sum[1] + step.refused, sum[2] + step.unknown]
+    });
     assert_eq!(total, [398, 1, 1]);
     assert_eq!(series.moments[40].took_ms.map(|took| (took.p50, took.max)), Some((10, 10)));
-    let band = |from_ms, to_ms, name: &str| Band { from_ms, to_ms, name: name.into(), title: name.into() };
+    let band =
+        |from_ms, to_ms, name: &str| Band { from_ms, to_ms, name: name.into(), title: name.into() };
     assert_eq!(series.leaders, [band(100, 5_400, "m1"), band(5_400, 20_010, "m2")]);
     assert_eq!(series.minions, [(200, 1), (300, 2), (5_100, 1), (5_900, 2)]);
     let lanes: Vec<&str> = series.faults.iter().map(|band| band.name.as_str()).collect();
@@ -65,7 +71,11 @@ fn a_series_counts_what_happened_in_each_step() {
 fn a_page_is_whole_in_itself_and_runs_nothing() {
     let history = history();
     let violations = vec![
-        Violation::Register { register: "all".into(), at: "a read of writer at 350 ms".into(), cause: "x".into() },
+        Violation::Register {
+            register: "all".into(),
+            at: "a read of writer at 350 ms".into(),
+            cause: "x".into(),
+        },
         Violation::Register {
             register: "<r&1>".into(),
             at: "a <read>".into(),
@@ -82,15 +92,24 @@ fn a_page_is_whole_in_itself_and_runs_nothing() {
         violations: &violations,
     };
     let page = page(&run);
-    for never in ["<script", "http:", "https:", "src=", "@import", "url(", "<r&1>", "<now>", "a <read>"] {
+    for never in
+        ["<script", "http:", "https:", "src=", "@import", "url(", "<r&1>", "<now>", "a <read>"]
+    {
         assert!(!page.contains(never), "{never}");
     }
-    for wanted in ["&lt;r&amp;1&gt;", "class=\"fail\"", "class=\"m1\"", "prefers-color-scheme", "Anomalies (3)", "p99"]
-    {
+    for wanted in [
+        "&lt;r&amp;1&gt;",
+        "class=\"fail\"",
+        "class=\"m1\"",
+        "prefers-color-scheme",
+        "Anomalies (3)",
+        "p99",
+    ] {
         assert!(page.contains(wanted), "{wanted}");
     }
     assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
-    // An operation that is named by its place stands under the anomaly, and the newest ones on a register.
+    // An operation that is named by its place stands under the anomaly, and the newest ones on a
+    // register.
     assert_eq!(page.matches("&quot;v&quot;:7,").count(), 1, "the operation that is named");
     assert!(page.contains("&quot;v&quot;:400"), "the operations that show it");
     if let Ok(path) = std::env::var("SALTERN_PAGE") {

@@ -1,7 +1,7 @@
 //! Tests of whole clusters of real processes, with one directory for each subject.
 //!
-//! `ops/test` runs only some of the slow ones (`jepsen/optional-tests.txt`). The module `long` holds
-//! tests at full size, which only `ops/test --all` runs.
+//! `ops/test` runs only some of the slow ones (`jepsen/optional-tests.txt`). The module `long`
+//! holds tests at full size, which only `ops/test --all` runs.
 
 mod cli;
 mod consensus;

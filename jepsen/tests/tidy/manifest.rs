@@ -1,4 +1,5 @@
-//! As much of Cargo.toml as the checks need: which crates are named as dependencies, and where a version stands.
+//! As much of Cargo.toml as the checks need: which crates are named as dependencies, and where a
+//! version stands.
 
 use super::source::File;
 
@@ -15,10 +16,15 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// Reads `[dependencies]`, `[dev-dependencies]`, `[build-dependencies]` and their forms per target.
+    /// Reads `[dependencies]`, `[dev-dependencies]`, `[build-dependencies]` and their forms per
+    /// target.
     pub fn read(file: &File) -> Self {
-        let mut manifest =
-            Self { path: file.path.clone(), dependencies: Vec::new(), others: Vec::new(), unshared: Vec::new() };
+        let mut manifest = Self {
+            path: file.path.clone(),
+            dependencies: Vec::new(),
+            others: Vec::new(),
+            unshared: Vec::new(),
+        };
         let mut section = String::new();
         for (at, line) in file.lines() {
             let line = line.split(" #").next().unwrap_or_default().trim();
@@ -29,7 +35,9 @@ impl Manifest {
                 }
                 continue;
             }
-            let Some((key, value)) = line.split_once('=').filter(|_| section.ends_with("dependencies")) else {
+            let Some((key, value)) =
+                line.split_once('=').filter(|_| section.ends_with("dependencies"))
+            else {
                 continue;
             };
             let key = key.trim();
@@ -48,7 +56,8 @@ impl Manifest {
     }
 
     fn put(&mut self, section: &str, name: &str) {
-        let linked = !section.ends_with("dev-dependencies") && !section.ends_with("build-dependencies");
+        let linked =
+            !section.ends_with("dev-dependencies") && !section.ends_with("build-dependencies");
         let list = if linked { &mut self.dependencies } else { &mut self.others };
         list.push(name.trim_matches('"').to_owned());
     }
@@ -57,6 +66,7 @@ impl Manifest {
 /// The names in `[workspace.dependencies]`.
 pub fn workspace_dependencies(root: &str) -> Vec<String> {
     let inside = root.lines().skip_while(|line| line.trim() != "[workspace.dependencies]").skip(1);
-    let entries = inside.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
+    let entries =
+        inside.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
     entries.filter_map(|line| Some(line.split_once('=')?.0.trim().to_owned())).collect()
 }

@@ -1,4 +1,5 @@
-//! Functions and states reach files through `saltern_host`, which applies the rule for links, and not by name.
+//! Functions and states reach files through `saltern_host`, which applies the rule for links, and
+//! not by name.
 
 use super::source::{File, code, is_word, repository};
 use crate::{clean, noticed};
@@ -32,16 +33,25 @@ const HARMLESS: [&str; 3] = ["fstatvfs", "lgetxattr", "lsetxattr"];
 
 /// Returns whether `line` calls a function that resolves a path by name.
 fn opens_by_name(line: &str) -> bool {
-    // What follows `word` wherever it begins a name, and so is not the end of `Refs::` or `TemporaryFile::`.
+    // What follows `word` wherever it begins a name, and so is not the end of `Refs::` or
+    // `TemporaryFile::`.
     let after = |word: &'static str| {
-        let starts = line.match_indices(word).map(|(at, _)| at).filter(|at| !line[..*at].ends_with(is_word));
+        let starts =
+            line.match_indices(word).map(|(at, _)| at).filter(|at| !line[..*at].ends_with(is_word));
         starts.map(move |at| &line[at + word.len()..])
     };
     let calls_fs_function = after("fs::").any(|rest| {
         rest.starts_with(|first: char| first.is_ascii_lowercase())
             && !HARMLESS.iter().any(|name| rest.starts_with(name))
     });
-    let opens_file = ["File::open", "File::create", "File::options", "OpenOptions", "DirBuilder", "canonicalize("];
+    let opens_file = [
+        "File::open",
+        "File::create",
+        "File::options",
+        "OpenOptions",
+        "DirBuilder",
+        "canonicalize(",
+    ];
     calls_fs_function || opens_file.into_iter().any(|call| after(call).next().is_some())
 }
 
@@ -58,7 +68,8 @@ fn direct_file_access(files: &[File]) -> Vec<String> {
         let product_code = code.split("#[cfg(test)]").next().unwrap_or_default();
         for (index, _) in product_code.lines().enumerate().filter(|(_, line)| opens_by_name(line)) {
             complaints.push(format!(
-                "{}:{}: opens a path by name and so follows any user's link; use Host, HostMut or a Place",
+                "{}:{}: opens a path by name and so follows any user's link; \
+                 use Host, HostMut or a Place",
                 file.path,
                 index + 1
             ));
@@ -71,6 +82,9 @@ fn direct_file_access(files: &[File]) -> Vec<String> {
 fn functions_open_no_path_by_name() {
     clean(direct_file_access(&repository()));
     for offence in ["std::fs::read(path)", "tokio::fs::write(path, text)", "File::open(path)"] {
-        noticed(&direct_file_access(&[File::made_up("minion/modules/src/a.rs", offence)]), &["a.rs:1", "by name"]);
+        noticed(
+            &direct_file_access(&[File::made_up("minion/modules/src/a.rs", offence)]),
+            &["a.rs:1", "by name"],
+        );
     }
 }

@@ -37,10 +37,11 @@ const DOTFOLDERS: [&str; 4] = [".cargo", ".ci", ".config", ".github"];
 /// What `ops/setup` writes for this machine; version control ignores it.
 const WRITTEN_HERE: &str = ".cargo/rocksdb.toml";
 
-/// Every text file of the repository, sorted by path. Build results and tools' own directories are left out, and so is what is
-/// not UTF-8: recorded bytes are not prose.
+/// Every text file of the repository, sorted by path. Build results and tools' own directories are
+/// left out, and so is what is not UTF-8: recorded bytes are not prose.
 pub fn repository() -> Vec<File> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
+    let root =
+        Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
     let mut files = Vec::new();
     collect(root, root, &mut files);
     files.sort_by(|a, b| a.path.cmp(&b.path));
@@ -49,11 +50,14 @@ pub fn repository() -> Vec<File> {
 
 /// The directories at the top, without dotfiles and what version control ignores.
 pub fn top_dirs() -> Vec<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
-    let entries =
-        std::fs::read_dir(root).expect("the root can be listed").map(|entry| entry.expect("the root can be listed"));
-    let dirs =
-        entries.filter(|entry| entry.path().is_dir()).map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let root =
+        Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
+    let entries = std::fs::read_dir(root)
+        .expect("the root can be listed")
+        .map(|entry| entry.expect("the root can be listed"));
+    let dirs = entries
+        .filter(|entry| entry.path().is_dir())
+        .map(|entry| entry.file_name().to_string_lossy().into_owned());
     dirs.filter(|name| !name.starts_with('.') && name != "target").collect()
 }
 
@@ -69,24 +73,34 @@ fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
             collect(root, &path, files);
         } else if kind.is_file() && !path.ends_with(WRITTEN_HERE) {
             let Ok(text) = std::fs::read_to_string(&path) else { continue };
-            let executable = entry.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o111 != 0);
-            let path = path.strip_prefix(root).expect("it lies below the root").to_string_lossy().into_owned();
+            let executable =
+                entry.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o111 != 0);
+            let path = path
+                .strip_prefix(root)
+                .expect("it lies below the root")
+                .to_string_lossy()
+                .into_owned();
             files.push(File { path, text, executable });
         }
     }
 }
 
-/// Rust with comments and the insides of texts blanked, so that what is left is code. Line breaks stay where they are.
+/// Rust with comments and the insides of texts blanked, so that what is left is code. Line breaks
+/// stay where they are.
 pub fn code(source: &str) -> String {
     let chars: Vec<char> = source.chars().collect();
     let mut out = String::with_capacity(source.len());
     let mut at = 0;
     while at < chars.len() {
         let len = match chars[at] {
-            '/' if chars.get(at + 1) == Some(&'/') => until(&chars, at, |chars, at| chars[at] == '\n'),
+            '/' if chars.get(at + 1) == Some(&'/') => {
+                until(&chars, at, |chars, at| chars[at] == '\n')
+            }
             '/' if chars.get(at + 1) == Some(&'*') => block_comment(&chars, at),
             '"' => quoted(&chars, at),
-            'r' if at == 0 || !is_word(chars[at - 1]) || chars[at - 1] == 'b' => raw(&chars, at).unwrap_or(0),
+            'r' if at == 0 || !is_word(chars[at - 1]) || chars[at - 1] == 'b' => {
+                raw(&chars, at).unwrap_or(0)
+            }
             '\'' => character(&chars, at).unwrap_or(0),
             _ => 0,
         };
@@ -155,7 +169,9 @@ fn raw(chars: &[char], from: usize) -> Option<usize> {
     }
     let body = from + 2 + hashes;
     let closed = |chars: &[char], at: usize| {
-        chars[at] == '"' && chars.len() > at + hashes && chars[at + 1..=at + hashes].iter().all(|c| *c == '#')
+        chars[at] == '"'
+            && chars.len() > at + hashes
+            && chars[at + 1..=at + hashes].iter().all(|c| *c == '#')
     };
     Some((body + until(chars, body, closed) + 1 + hashes).min(chars.len()) - from)
 }
@@ -163,9 +179,8 @@ fn raw(chars: &[char], from: usize) -> Option<usize> {
 /// `'x'`, `'\n'`: `None` for a lifetime.
 fn character(chars: &[char], from: usize) -> Option<usize> {
     match (chars.get(from + 1)?, chars.get(from + 2)) {
-        ('\\', _) => {
-            Some(until(chars, from + 3, |chars, at| chars[at] == '\'') + 4).filter(|len| from + len <= chars.len())
-        }
+        ('\\', _) => Some(until(chars, from + 3, |chars, at| chars[at] == '\'') + 4)
+            .filter(|len| from + len <= chars.len()),
         (_, Some('\'')) => Some(3),
         _ => None,
     }

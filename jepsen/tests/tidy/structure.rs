@@ -43,10 +43,18 @@ fn cycles(files: &[File]) -> Vec<String> {
         let mut imports: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for (module, text) in product(files, dir) {
             let code = code(text);
-            let used = [named_after(&code, "crate::"), named_after(&code, &"super::".repeat(module.len()))].concat();
-            imports.entry(module[0]).or_default().extend(used.into_iter().filter(|used| used != module[0]));
+            let used = [
+                named_after(&code, "crate::"),
+                named_after(&code, &"super::".repeat(module.len())),
+            ]
+            .concat();
+            imports
+                .entry(module[0])
+                .or_default()
+                .extend(used.into_iter().filter(|used| used != module[0]));
         }
-        // A module that imports none of those that are left, or that none of them imports, is in no cycle.
+        // A module that imports none of those that are left, or that none of them imports, is in no
+        // cycle.
         while let Some(free) = imports.keys().copied().find(|module| {
             !imports[module].iter().any(|used| imports.contains_key(used.as_str()))
                 || !imports.values().any(|used| used.contains(*module))
@@ -85,8 +93,9 @@ fn vague(files: &[File]) -> Vec<String> {
         for (at, line) in file.lines().filter(|(_, line)| line.trim_start().starts_with("//")) {
             let prose = line.split('`').step_by(2).collect::<String>().to_lowercase();
             let found = VAGUE.iter().filter(|word| names(&prose, word));
-            complaints
-                .extend(found.map(|word| format!("{}:{at}: `{word}`: name the client, minion, leader …", file.path)));
+            complaints.extend(found.map(|word| {
+                format!("{}:{at}: `{word}`: name the client, minion, leader …", file.path)
+            }));
         }
     }
     complaints
@@ -95,5 +104,8 @@ fn vague(files: &[File]) -> Vec<String> {
 #[test]
 fn comments_name_who_acts() {
     clean(vague(&repository()));
-    noticed(&vague(&[File::made_up("store/src/a.rs", "// Whoever waits runs as `nobody`.")]), &["a.rs:1", "whoever"]);
+    noticed(
+        &vague(&[File::made_up("store/src/a.rs", "// Whoever waits runs as `nobody`.")]),
+        &["a.rs:1", "whoever"],
+    );
 }

@@ -101,7 +101,8 @@ impl Checkout {
     fn without_git() -> Self {
         let checkout = Self(tempfile::tempdir().expect("a directory"));
         let jepsen = Path::new(env!("CARGO_MANIFEST_DIR")).display();
-        checkout.run(&format!("mkdir jepsen; cp '{jepsen}/../{SCRIPT}' '{jepsen}/../{LIST}' jepsen"));
+        checkout
+            .run(&format!("mkdir jepsen; cp '{jepsen}/../{SCRIPT}' '{jepsen}/../{LIST}' jepsen"));
         checkout
     }
 
@@ -170,7 +171,9 @@ fn an_uncommitted_change_to_states_pillar_or_files_selects_a_comparison() {
     let checkout = Checkout::with_history();
     assert!(!checkout.run(SCRIPT).contains(COMPARISON));
 
-    for directory in ["minion/modules", "minion/states", "minion/sls", "cluster/pillar", "cluster/fileserver"] {
+    for directory in
+        ["minion/modules", "minion/states", "minion/sls", "cluster/pillar", "cluster/fileserver"]
+    {
         checkout.run(&format!("mkdir -p {directory}; touch {directory}/new.rs"));
         assert!(checkout.run(SCRIPT).contains(COMPARISON), "{directory}");
         checkout.run(&format!("rm {directory}/new.rs"));
@@ -180,7 +183,8 @@ fn an_uncommitted_change_to_states_pillar_or_files_selects_a_comparison() {
 #[test]
 fn a_commit_counts_as_the_change_while_it_is_recent() {
     let checkout = Checkout::with_history();
-    checkout.run("mkdir -p minion/modules; touch minion/modules/new.rs; git add .; git commit -qm new");
+    checkout
+        .run("mkdir -p minion/modules; touch minion/modules/new.rs; git add .; git commit -qm new");
 
     checkout.add_empty_commits(script_constant("RECENT_COMMITS") - 1);
     assert!(checkout.run(SCRIPT).contains(COMPARISON));

@@ -1,8 +1,8 @@
 //! What Python may say. Any module can write to its socket, so no line is taken to be well formed.
 
-use saltern_wire::{StateResult, Value};
 use saltern_wire::function::Invocation;
 use saltern_wire::value::check_depth;
+use saltern_wire::{StateResult, Value};
 use serde::Deserialize;
 
 /// A line from Python.
@@ -39,7 +39,8 @@ impl Said {
     }
 }
 
-/// Reads the return of a state function. `None` if it is none, or nests so deep that it would spoil the return of the whole run.
+/// Reads the return of a state function. `None` if it is none, or nests so deep that it would spoil
+/// the return of the whole run.
 pub fn state_report(returned: &Value) -> Option<StateResult> {
     check_depth([returned]).ok()?;
     let words = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);

@@ -1,4 +1,5 @@
-//! The bridge: stock Salt's own modules and renderers in a warm Python process, for what is not built in.
+//! The bridge: stock Salt's own modules and renderers in a warm Python process, for what is not
+//! built in.
 //!
 //! ```text
 //!   minion or master                               salt_bridge.py          one JSON object a line, on a socket pair
@@ -8,12 +9,14 @@
 //!                                           ◀──    {"done": {"result": …, "log": …}}
 //! ```
 //!
-//! **Invariants.** No process starts before the first request. A request that hangs, outgrows its memory or ends Python fails
-//! alone: the process group is killed, and the next request starts another. No request is ever repeated. The process and its
-//! directory end with the [`Bridge`], also if the caller is killed.
+//! **Invariants.** No process starts before the first request. A request that hangs, outgrows its
+//! memory or ends Python fails alone: the process group is killed, and the next request starts
+//! another. No request is ever repeated. The process and its directory end with the [`Bridge`],
+//! also if the caller is killed.
 //!
-//! **Caveats.** It is no sandbox: a module has the rights of the caller. What modules keep in `__context__` is lost with a process.
-//! Keys that are numbers arrive in Python as they are, and come back as text.
+//! **Caveats.** It is no sandbox: a module has the rights of the caller. What modules keep in
+//! `__context__` is lost with a process. Keys that are numbers arrive in Python as they are, and
+//! come back as text.
 
 mod answer;
 mod process;
@@ -42,7 +45,8 @@ const PACKAGED_PYTHON: &str = "/opt/saltstack/salt/bin/python3";
 const START_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// Salt's functions that need its daemons. Where Python calls one, [`Peer::call`] answers.
-const OF_DAEMONS: [&str; 7] = ["mine.*", "publish.*", "event.*", "cp.push*", "schedule.*", "beacons.*", "saltutil.*"];
+const OF_DAEMONS: [&str; 7] =
+    ["mine.*", "publish.*", "event.*", "cp.push*", "schedule.*", "beacons.*", "saltutil.*"];
 
 /// Which Salt runs, and within which limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +55,8 @@ pub struct Settings {
     pub python: Option<PathBuf>,
     /// `salt_bridge_timeout_seconds`: how long one request may take.
     pub timeout_seconds: u64,
-    /// `salt_bridge_memory_mib`: the resident memory that Python may have. Programs that it starts are not counted.
+    /// `salt_bridge_memory_mib`: the resident memory that Python may have. Programs that it starts
+    /// are not counted.
     pub memory_mib: u64,
 }
 
@@ -72,7 +77,9 @@ impl Default for Settings {
 impl Settings {
     /// The Python that is set, else that of Salt's packages, else the system's.
     pub fn python(&self) -> &Path {
-        let usual = || Path::new(if Path::new(PACKAGED_PYTHON).exists() { PACKAGED_PYTHON } else { "python3" });
+        let usual = || {
+            Path::new(if Path::new(PACKAGED_PYTHON).exists() { PACKAGED_PYTHON } else { "python3" })
+        };
         self.python.as_deref().unwrap_or_else(usual)
     }
 }
@@ -102,7 +109,8 @@ impl Bridge {
         self.warm.is_some()
     }
 
-    /// Lets the next request find the minion's data as it is given, whatever templates have changed in it.
+    /// Lets the next request find the minion's data as it is given, whatever templates have changed
+    /// in it.
     pub fn forget_minion(&mut self) {
         if let Some((_, taken)) = &mut self.warm {
             *taken = Value::Null;
@@ -112,24 +120,33 @@ impl Bridge {
     /// Runs `request` in Salt for `minion`, and starts Python first if it is not running.
     ///
     /// Fails if Python does not start or does not answer, or if Salt raises an exception.
-    pub fn request(&mut self, minion: &Minion, request: &Request<'_>, peer: &dyn Peer) -> Result<Value, BridgeError> {
-        let [options, grains, pillar] = [&minion.options, &minion.grains, &minion.pillar].map(exact);
-        let setup =
-            json!({"do": "setup", "options": options, "grains": grains, "pillar": pillar, "local": peer.is_local()});
+    pub fn request(
+        &mut self,
+        minion: &Minion,
+        request: &Request<'_>,
+        peer: &dyn Peer,
+    ) -> Result<Value, BridgeError> {
+        let [options, grains, pillar] =
+            [&minion.options, &minion.grains, &minion.pillar].map(exact);
+        let setup = json!({"do": "setup", "options": options, "grains": grains, "pillar": pillar, "local": peer.is_local()});
         let (mut process, taken) = match self.warm.take() {
             Some(warm) => warm,
             None => (self.start(peer).map_err(BridgeError::Start)?, Value::Null),
         };
         if taken != setup {
-            let result = process.exchange(&setup, peer, START_TIME_MAX).map_err(BridgeError::Process)?;
+            let result =
+                process.exchange(&setup, peer, START_TIME_MAX).map_err(BridgeError::Process)?;
             result.map_err(BridgeError::Salt)?;
         }
 
         let timeout = Duration::from_secs(self.settings.timeout_seconds);
-        let result = process.exchange(&json!(request), peer, timeout).map_err(BridgeError::Process)?;
+        let result =
+            process.exchange(&json!(request), peer, timeout).map_err(BridgeError::Process)?;
 
-        // What this request leaked must not be what ends the next one, and the next one must not end a daemon that this one started.
-        let has_daemon = matches!(request, Request::State { test: false, .. }) && process.has_left_programs();
+        // What this request leaked must not be what ends the next one, and the next one must not
+        // end a daemon that this one started.
+        let has_daemon =
+            matches!(request, Request::State { test: false, .. }) && process.has_left_programs();
         if !has_daemon && process.resident_mib() <= self.settings.memory_mib / 2 {
             self.warm = Some((process, setup));
         }
@@ -140,18 +157,21 @@ impl Bridge {
         let unusable = |cause: String| {
             let python = self.settings.python().display();
             format!(
-                "the bridge cannot start with {python}: {cause}; set salt_python to a Python that has Salt 3006 or newer"
+                "the bridge cannot start with {python}: {cause}; \
+                 set salt_python to a Python that has Salt 3006 or newer"
             )
         };
         let start = json!({"do": "start", "environments": peer.tree().environments(), "own": peer.own_files(), "asked": OF_DAEMONS});
-        let mut process =
-            Process::start(&self.settings, self.clock.clone()).map_err(|error| unusable(error.to_string()))?;
+        let mut process = Process::start(&self.settings, self.clock.clone())
+            .map_err(|error| unusable(error.to_string()))?;
         process.exchange(&start, peer, START_TIME_MAX).flatten().map_err(unusable)?;
         Ok(process)
     }
 }
 
-/// Whether an execution function needs Salt's own master or minion, so that the bridge cannot run it either.
+/// Whether an execution function needs Salt's own master or minion, so that the bridge cannot run
+/// it either.
 pub fn needs_daemons(function: &str) -> bool {
-    !function.starts_with("saltutil.refresh_") && OF_DAEMONS.iter().any(|pattern| Glob::new(pattern).matches(function))
+    !function.starts_with("saltutil.refresh_")
+        && OF_DAEMONS.iter().any(|pattern| Glob::new(pattern).matches(function))
 }

@@ -27,7 +27,8 @@ pub enum Request<'a> {
         /// `__lowstate__`, with which a run begins anew; empty to go on.
         lowstate: Vec<Value>,
     },
-    /// One state function; gives `{returned, inputs}`, with a digest of each file and rendered template that it got.
+    /// One state function; gives `{returned, inputs}`, with a digest of each file and rendered
+    /// template that it got.
     State {
         /// Its low chunk.
         low: Map,
@@ -75,7 +76,8 @@ impl<'a> From<&Foreign<'a>> for Request<'a> {
     }
 }
 
-/// Data as JSON from which Python gets back what [`to_json`] loses: bytes, and keys that are no text.
+/// Data as JSON from which Python gets back what [`to_json`] loses: bytes, and keys that are no
+/// text.
 pub fn exact(value: &data::Value) -> Value {
     if is_binary(value) {
         return json!({"__bytes__": hex::encode(value.as_bytes().unwrap_or_default())});
@@ -87,7 +89,10 @@ pub fn exact(value: &data::Value) -> Value {
         return to_json(value);
     }
     let pairs = pairs(value);
-    if pairs.iter().all(|(key, _)| key.as_str().is_some_and(|key| !matches!(key, "__bytes__" | "__pairs__"))) {
+    if pairs
+        .iter()
+        .all(|(key, _)| key.as_str().is_some_and(|key| !matches!(key, "__bytes__" | "__pairs__")))
+    {
         return pairs.iter().map(|(key, value)| (data::text(key), exact(value))).collect();
     }
     json!({"__pairs__": pairs.iter().map(|(key, value)| json!([exact(key), exact(value)])).collect::<Value>()})

@@ -23,7 +23,8 @@ pub trait Peer {
     /// Where a file of the tree lies on this machine. One that lies nowhere is written to `spare`.
     fn file(&self, environment: &str, path: &str, spare: &Path) -> Result<Option<PathBuf>, String> {
         let write = |bytes| std::fs::write(spare, bytes).map(|()| spare.into());
-        let written = self.tree().read(environment, path).and_then(|bytes| bytes.map(write).transpose());
+        let written =
+            self.tree().read(environment, path).and_then(|bytes| bytes.map(write).transpose());
         written.map_err(|error| error.to_string())
     }
 
@@ -56,7 +57,8 @@ pub struct OwnPython {
 
 impl OwnPython {
     /// The directories that the bridge loads.
-    pub const DIRS: [&str; 7] = ["_modules", "_states", "_grains", "_utils", "_renderers", "_serializers", "_sdb"];
+    pub const DIRS: [&str; 7] =
+        ["_modules", "_states", "_grains", "_utils", "_renderers", "_serializers", "_sdb"];
 
     /// Adds a file of the tree, if it lies in one of those directories.
     pub fn add(&mut self, tree: &dyn Tree, environment: &str, path: &str) -> io::Result<()> {
@@ -66,17 +68,24 @@ impl OwnPython {
         }
         let Some(bytes) = tree.read(environment, path)? else { return Ok(()) };
         self.files.push((environment.into(), path.into()));
-        let stem = name.strip_suffix("/__init__.py").or(name.strip_suffix(".py")).filter(|stem| !stem.contains('/'));
+        let stem = name
+            .strip_suffix("/__init__.py")
+            .or(name.strip_suffix(".py"))
+            .filter(|stem| !stem.contains('/'));
         let (table, stem) = match (dir, stem) {
             ("_modules", Some(stem)) => (&mut self.functions, stem),
             ("_states", Some(stem)) => (&mut self.states, stem),
             _ => return Ok(()),
         };
         let text = String::from_utf8_lossy(&bytes);
-        let module = text.lines().find_map(|line| line.strip_prefix("__virtualname__")?.split(['"', '\'']).nth(1));
+        let module = text
+            .lines()
+            .find_map(|line| line.strip_prefix("__virtualname__")?.split(['"', '\'']).nth(1));
         table.extend(text.lines().zip(1..).filter_map(|(text, line)| {
-            let (function, _) =
-                text.strip_prefix("def ")?.split_once('(').filter(|(name, _)| !name.starts_with('_'))?;
+            let (function, _) = text
+                .strip_prefix("def ")?
+                .split_once('(')
+                .filter(|(name, _)| !name.starts_with('_'))?;
             // `list_` is how a module spells `list`.
             let name = format!("{}.{}", module.unwrap_or(stem), function.trim_end_matches('_'));
             Some((name, Place { file: path.into(), line }))
@@ -86,7 +95,10 @@ impl OwnPython {
 
     /// The first module of `_grains`.
     pub fn grains(&self) -> Option<Place> {
-        let (_, file) = self.files.iter().find(|(_, path)| path.starts_with("_grains/") && path.ends_with(".py"))?;
+        let (_, file) = self
+            .files
+            .iter()
+            .find(|(_, path)| path.starts_with("_grains/") && path.ends_with(".py"))?;
         Some(Place { file: file.clone(), line: 1 })
     }
 }

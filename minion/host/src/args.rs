@@ -1,7 +1,7 @@
 //! Arguments of one call, bound to the parameters of its function.
 //!
-//! Values arrive as JSON, positional and by keyword. What does not fit is refused with the function's usage, so that the
-//! operator can mend the command from the answer alone.
+//! Values arrive as JSON, positional and by keyword. What does not fit is refused with the
+//! function's usage, so that the operator can mend the command from the answer alone.
 
 use saltern_wire::catalog::{self, Form, Parameter};
 use saltern_wire::{Map, Value};
@@ -21,9 +21,13 @@ pub struct Args {
 pub struct ArgumentError(pub String);
 
 impl Args {
-    /// Binds positional arguments and keywords to parameters. Keywords that start with `__` belong to Salt's own plumbing
-    /// and are kept apart.
-    pub fn bind(parameters: &[Parameter], positional: &[Value], keywords: &Map) -> Result<Self, ArgumentError> {
+    /// Binds positional arguments and keywords to parameters. Keywords that start with `__` belong
+    /// to Salt's own plumbing and are kept apart.
+    pub fn bind(
+        parameters: &[Parameter],
+        positional: &[Value],
+        keywords: &Map,
+    ) -> Result<Self, ArgumentError> {
         let plumbing = keywords.iter().filter(|(key, _)| key.starts_with("__"));
         let plumbing = plumbing.map(|(key, value)| (key.clone(), value.clone())).collect();
         let mut args = Self { plumbing, ..Self::default() };
@@ -89,7 +93,9 @@ impl Args {
             Some(number) if *number == 0 || *number == 1 => Ok(*number == 1),
             Some(Value::String(text)) if text.eq_ignore_ascii_case("true") => Ok(true),
             Some(Value::String(text)) if text.eq_ignore_ascii_case("false") => Ok(false),
-            Some(other) => Err(ArgumentError(format!("{name} has to be true or false, not {other}"))),
+            Some(other) => {
+                Err(ArgumentError(format!("{name} has to be true or false, not {other}")))
+            }
         }
     }
 
@@ -100,7 +106,9 @@ impl Args {
 
     /// A whole number that fits `T`, also if it is written as text.
     pub fn integer<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ArgumentError> {
-        let refuse = |text: &str| ArgumentError(format!("{name} has to be a whole number in its range, not {text}"));
+        let refuse = |text: &str| {
+            ArgumentError(format!("{name} has to be a whole number in its range, not {text}"))
+        };
         self.text(name)?.map(|text| text.trim().parse().map_err(|_| refuse(&text))).transpose()
     }
 
@@ -109,19 +117,22 @@ impl Args {
         let text = |value: &Value| match value {
             Value::String(text) => Ok(text.clone()),
             Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-            Value::Null | Value::Array(_) | Value::Object(_) => {
-                Err(ArgumentError(format!("{name} has to be a list of texts, and {value} is none: put it in quotes")))
-            }
+            Value::Null | Value::Array(_) | Value::Object(_) => Err(ArgumentError(format!(
+                "{name} has to be a list of texts, and {value} is none: put it in quotes"
+            ))),
         };
         self.list(name).iter().map(text).collect()
     }
 
     /// One value or a list of values; none when not given.
     pub fn list(&self, name: &str) -> &[Value] {
-        self.get(name).map_or(&[], |value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice))
+        self.get(name).map_or(&[], |value| {
+            value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+        })
     }
 
-    /// The value of `name`, unless it is false or empty, which is how trees switch an option off. The number 0 counts as a value.
+    /// The value of `name`, unless it is false or empty, which is how trees switch an option off.
+    /// The number 0 counts as a value.
     pub fn filled(&self, name: &str) -> Option<&Value> {
         self.get(name).filter(|value| match value {
             Value::Null | Value::Bool(false) => false,
@@ -144,8 +155,9 @@ impl Args {
 
     /// A mapping, or a list of mappings as one.
     pub fn mapping(&self, name: &str) -> Result<Map, ArgumentError> {
-        let maps =
-            self.filled(name).map_or(Some(Vec::new()), |_| self.list(name).iter().map(Value::as_object).collect());
+        let maps = self
+            .filled(name)
+            .map_or(Some(Vec::new()), |_| self.list(name).iter().map(Value::as_object).collect());
         let maps = maps.ok_or_else(|| ArgumentError(format!("{name} must be formed as a dict")))?;
         Ok(maps.into_iter().cloned().flatten().collect())
     }
@@ -157,15 +169,23 @@ impl Args {
     }
 
     /// One of a few words, in any case.
-    pub fn choice(&self, name: &str, words: &[&'static str]) -> Result<Option<&'static str>, ArgumentError> {
+    pub fn choice(
+        &self,
+        name: &str,
+        words: &[&'static str],
+    ) -> Result<Option<&'static str>, ArgumentError> {
         let Some(given) = self.filled_text(name)? else { return Ok(None) };
         let word = words.iter().copied().find(|word| word.eq_ignore_ascii_case(&given));
-        word.map(Some)
-            .ok_or_else(|| ArgumentError(format!("{name} {given:?} is not supported: use {}", words.join(" or "))))
+        word.map(Some).ok_or_else(|| {
+            ArgumentError(format!("{name} {given:?} is not supported: use {}", words.join(" or ")))
+        })
     }
 
     /// Which of some arguments that exclude each other is [filled](Self::filled).
-    pub fn at_most_one(&self, names: &[&'static str]) -> Result<Option<&'static str>, ArgumentError> {
+    pub fn at_most_one(
+        &self,
+        names: &[&'static str],
+    ) -> Result<Option<&'static str>, ArgumentError> {
         let mut given = names.iter().copied().filter(|name| self.filled(name).is_some());
         match (given.next(), given.next()) {
             (Some(one), Some(other)) => {
@@ -177,7 +197,9 @@ impl Args {
 
     /// Refuses an argument that `**kwargs` would swallow.
     pub fn refuse(&self, name: &str, remedy: &str) -> Result<(), ArgumentError> {
-        self.keywords.get(name).map_or(Ok(()), |_| Err(ArgumentError(format!("{name} is not allowed here: {remedy}"))))
+        self.keywords
+            .get(name)
+            .map_or(Ok(()), |_| Err(ArgumentError(format!("{name} is not allowed here: {remedy}"))))
     }
 
     /// The same arguments with another value for `name`, for a function that hands work to another.
@@ -198,34 +220,46 @@ impl Args {
 
     /// The environment in which `salt://` files are looked for.
     pub fn saltenv(&self) -> &str {
-        self.get("saltenv").or_else(|| self.plumbing("__env__")).and_then(Value::as_str).unwrap_or("base")
+        self.get("saltenv")
+            .or_else(|| self.plumbing("__env__"))
+            .and_then(Value::as_str)
+            .unwrap_or("base")
     }
 
     /// Seconds, whole or broken, from 0 to ten years.
     pub fn seconds(&self, name: &str) -> Result<Option<std::time::Duration>, ArgumentError> {
-        let refuse = |value: &Value| ArgumentError(format!("{name} has to be a number of seconds, not {value}"));
+        let refuse = |value: &Value| {
+            ArgumentError(format!("{name} has to be a number of seconds, not {value}"))
+        };
         let Some(value) = self.get(name) else { return Ok(None) };
         let seconds = match value {
             Value::Number(number) => number.as_f64(),
             Value::String(text) => text.trim().parse().ok(),
             Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => None,
         };
-        let seconds = seconds.filter(|seconds| (0.0..=315_360_000.0).contains(seconds)).ok_or_else(|| refuse(value))?;
+        let seconds = seconds
+            .filter(|seconds| (0.0..=315_360_000.0).contains(seconds))
+            .ok_or_else(|| refuse(value))?;
         Ok(Some(std::time::Duration::from_secs_f64(seconds)))
     }
 
     /// An object of texts, such as an environment.
     pub fn texts_by_name(&self, name: &str) -> Result<Vec<(String, String)>, ArgumentError> {
-        let refuse =
-            |value: &Value| ArgumentError(format!("{name} has to be a mapping of names to texts, not {value}"));
+        let refuse = |value: &Value| {
+            ArgumentError(format!("{name} has to be a mapping of names to texts, not {value}"))
+        };
         let Some(value) = self.get(name) else { return Ok(Vec::new()) };
         let maps: Vec<&Map> = match value {
             Value::Object(map) => vec![map],
             // Salt takes a list of one-key mappings as well.
-            Value::Array(items) => {
-                items.iter().map(Value::as_object).collect::<Option<_>>().ok_or_else(|| refuse(value))?
+            Value::Array(items) => items
+                .iter()
+                .map(Value::as_object)
+                .collect::<Option<_>>()
+                .ok_or_else(|| refuse(value))?,
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+                return Err(refuse(value));
             }
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => return Err(refuse(value)),
         };
         let mut pairs = Vec::new();
         for (key, value) in maps.into_iter().flatten() {
@@ -249,7 +283,9 @@ impl Args {
         let text = |value: &Value| match value {
             Value::String(text) => Ok(text.clone()),
             Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-            Value::Null | Value::Array(_) | Value::Object(_) => Err(ArgumentError(format!("{value} has to be a text"))),
+            Value::Null | Value::Array(_) | Value::Object(_) => {
+                Err(ArgumentError(format!("{value} has to be a text")))
+            }
         };
         self.rest.iter().map(text).collect()
     }
@@ -260,25 +296,35 @@ impl Args {
     }
 }
 
-/// Refuses all options for a program but `-LETTERS`, `--name` and `--name=value`. Many programs have an option that runs a command,
-/// and the right to call one function must not be the right to run anything.
-pub fn check_options(options: &[String], letters: &str, names: &[&str]) -> Result<(), ArgumentError> {
+/// Refuses all options for a program but `-LETTERS`, `--name` and `--name=value`. Many programs
+/// have an option that runs a command, and the right to call one function must not be the right to
+/// run anything.
+pub fn check_options(
+    options: &[String],
+    letters: &str,
+    names: &[&str],
+) -> Result<(), ArgumentError> {
     let is_known = |option: &str| match option.strip_prefix("--") {
         Some(long) => names.contains(&long.split('=').next().unwrap_or(long)),
-        None => option.strip_prefix('-').is_some_and(|short| short.chars().all(|letter| letters.contains(letter))),
+        None => option
+            .strip_prefix('-')
+            .is_some_and(|short| short.chars().all(|letter| letters.contains(letter))),
     };
     let Some(option) = options.iter().find(|option| !is_known(option)) else { return Ok(()) };
     let names: String = names.iter().flat_map(|name| [" --", name]).collect();
-    Err(ArgumentError(format!("the option {option:?} is not among -{letters}{names}: use cmd.run for others")))
+    Err(ArgumentError(format!(
+        "the option {option:?} is not among -{letters}{names}: use cmd.run for others"
+    )))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use catalog::{text, value};
+    use serde_json::json;
 
-    const PARAMETERS: &[Parameter] = &[text("cmd"), text("cwd").or("None"), value("timeout").or("None")];
+    const PARAMETERS: &[Parameter] =
+        &[text("cmd"), text("cwd").or("None"), value("timeout").or("None")];
 
     fn bound(positional: Value, keywords: Value) -> Result<Args, String> {
         let positional = positional.as_array().expect("a list").clone();
@@ -288,9 +334,13 @@ mod tests {
 
     #[test]
     fn positions_and_names_meet() {
-        let args = bound(json!(["ls", "/"]), json!({"timeout": "1.5", "__pub_jid": "x"})).expect("fits");
+        let args =
+            bound(json!(["ls", "/"]), json!({"timeout": "1.5", "__pub_jid": "x"})).expect("fits");
         assert_eq!(args.required_text("cmd").expect("given"), "ls");
-        assert_eq!(args.seconds("timeout").expect("a number"), Some(std::time::Duration::from_millis(1500)));
+        assert_eq!(
+            args.seconds("timeout").expect("a number"),
+            Some(std::time::Duration::from_millis(1500))
+        );
         assert_eq!(bound(json!([5]), json!({})).expect("fits").text("cmd"), Ok(Some("5".into())));
     }
 

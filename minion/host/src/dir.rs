@@ -16,7 +16,8 @@
 //!   reserve/         room for jobs on a full disk: see `reserve`
 //! ```
 //!
-//! Everything here goes through [`Disk`], so that the simulation keeps it in memory; only [`lock`] needs a real file.
+//! Everything here goes through [`Disk`], so that the simulation keeps it in memory; only [`lock`]
+//! needs a real file.
 
 use saltern_wire::codec::{CodecError, Encoded, decode, encode};
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
@@ -159,7 +160,9 @@ impl Directory {
     /// The id that the minion last ran under, if it ever ran.
     pub fn id(&self) -> Result<Option<MinionId>, DirectoryError> {
         let path = self.root.join("minion_id");
-        let id = self.read(&path, FILE_BYTES_MAX)?.map(|bytes| MinionId::new(String::from_utf8_lossy(&bytes).trim()));
+        let id = self
+            .read(&path, FILE_BYTES_MAX)?
+            .map(|bytes| MinionId::new(String::from_utf8_lossy(&bytes).trim()));
         id.transpose().map_err(|error| DirectoryError::Damaged { path, cause: error.to_string() })
     }
 
@@ -180,10 +183,11 @@ impl Directory {
     pub fn identity(&self, entropy: &dyn Entropy) -> Result<Identity, DirectoryError> {
         let path = self.root.join("minion.key");
         if let Some(bytes) = self.read(&path, 32)? {
-            let seed: [u8; 32] = bytes.as_slice().try_into().map_err(|_| DirectoryError::Damaged {
-                path: path.clone(),
-                cause: format!("the key has {} bytes instead of 32", bytes.len()),
-            })?;
+            let seed: [u8; 32] =
+                bytes.as_slice().try_into().map_err(|_| DirectoryError::Damaged {
+                    path: path.clone(),
+                    cause: format!("the key has {} bytes instead of 32", bytes.len()),
+                })?;
             return Ok(Identity::from_seed(seed));
         }
         let seed = draw::<32>(entropy);
@@ -192,16 +196,25 @@ impl Directory {
     }
 
     /// The incarnation, drawn on first use; `true` if that is now.
-    pub fn born(&self, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<(Born, bool), DirectoryError> {
+    pub fn born(
+        &self,
+        clock: &dyn Clock,
+        entropy: &dyn Entropy,
+    ) -> Result<(Born, bool), DirectoryError> {
         match self.read_record::<Born>(&self.root.join("born"))? {
             Some(born) => Ok((born, false)),
             None => Ok((self.be_born(None, clock, entropy)?, true)),
         }
     }
 
-    /// Draws a new incarnation, above `old`: seconds of the wall clock, so that a reinstalled minion's is higher, and
-    /// random below, so that two of one second differ.
-    pub fn be_born(&self, old: Option<Born>, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<Born, DirectoryError> {
+    /// Draws a new incarnation, above `old`: seconds of the wall clock, so that a reinstalled
+    /// minion's is higher, and random below, so that two of one second differ.
+    pub fn be_born(
+        &self,
+        old: Option<Born>,
+        clock: &dyn Clock,
+        entropy: &dyn Entropy,
+    ) -> Result<Born, DirectoryError> {
         let seconds = clock.wall_unix_micros() / 1_000_000;
         let drawn = (seconds << 24) | u64::from(u32::from_be_bytes(draw::<4>(entropy)) >> 8);
         let born = Born { incarnation: drawn.max(old.map_or(0, |old| old.incarnation + 1)) };
@@ -240,7 +253,10 @@ impl Directory {
         let Some(bytes) = self.read(&path, FILE_BYTES_MAX)? else { return Ok(Map::new()) };
         match serde_json::from_slice(&bytes) {
             Ok(Value::Object(map)) => Ok(map),
-            Ok(_) => Err(DirectoryError::Damaged { path, cause: "it holds JSON that is no object".into() }),
+            Ok(_) => Err(DirectoryError::Damaged {
+                path,
+                cause: "it holds JSON that is no object".into(),
+            }),
             Err(error) => Err(DirectoryError::Damaged { path, cause: error.to_string() }),
         }
     }
@@ -274,23 +290,32 @@ impl Directory {
     }
 
     fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>, DirectoryError> {
-        self.disk.read(path, bytes_max).map_err(|source| DirectoryError::Disk { path: path.into(), source })
+        self.disk
+            .read(path, bytes_max)
+            .map_err(|source| DirectoryError::Disk { path: path.into(), source })
     }
 
     fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
-        self.disk.replace(path, bytes).map_err(|source| DirectoryError::Disk { path: path.into(), source })
+        self.disk
+            .replace(path, bytes)
+            .map_err(|source| DirectoryError::Disk { path: path.into(), source })
     }
 
     fn read_record<T: Encoded>(&self, path: &Path) -> Result<Option<T>, DirectoryError> {
         let Some(bytes) = self.read(path, FILE_BYTES_MAX)? else { return Ok(None) };
-        let damaged = |error: CodecError| DirectoryError::Damaged { path: path.into(), cause: error.to_string() };
+        let damaged = |error: CodecError| DirectoryError::Damaged {
+            path: path.into(),
+            cause: error.to_string(),
+        };
         decode(&bytes).map(Some).map_err(damaged)
     }
 }
 
 /// Holds the data directory for this process until it is dropped or the process ends.
 #[derive(Debug)]
-pub struct DirectoryLock(#[expect(dead_code, reason = "the lock is held by the open file")] std::fs::File);
+pub struct DirectoryLock(
+    #[expect(dead_code, reason = "the lock is held by the open file")] std::fs::File,
+);
 
 /// Takes the directory for this process. Makes it if need be, on the real file system.
 pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
@@ -307,8 +332,14 @@ pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(root).map_err(disk(root))?;
     let path = root.join("lock");
     let mut options = std::fs::OpenOptions::new();
-    let mut file =
-        options.read(true).write(true).create(true).truncate(false).mode(0o600).open(&path).map_err(disk(&path))?;
+    let mut file = options
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(&path)
+        .map_err(disk(&path))?;
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         let mut pid = String::new();
         file.take(20).read_to_string(&mut pid).map_err(disk(&path))?;

@@ -1,4 +1,5 @@
-//! What execution and state functions are made of. This crate has no function of Salt: `saltern_modules` has the tables.
+//! What execution and state functions are made of. This crate has no function of Salt:
+//! `saltern_modules` has the tables.
 //!
 //! ```text
 //!   Args ──► Function ──► Returned               Host      looks: files, programs, accounts, sources, the state tree

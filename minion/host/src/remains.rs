@@ -4,11 +4,12 @@
 //!   supervisor: setsid, SALTERN_JOB=JID in its environment ── sh -c … ── whatever it started     one session
 //! ```
 //!
-//! **Invariants.** A session is a job's only if a process in it carries the job's name in its environment: a number that the
-//! system gave to another process meanwhile is never killed. What left the session by itself, as a daemon does, is left alone.
+//! **Invariants.** A session is a job's only if a process in it carries the job's name in its
+//! environment: a number that the system gave to another process meanwhile is never killed. What
+//! left the session by itself, as a daemon does, is left alone.
 //!
-//! **It refuses** to guess: a session none of whose processes carries the name (all of them cleared their environment) is
-//! no job's, and its processes run on.
+//! **It refuses** to guess: a session none of whose processes carries the name (all of them cleared
+//! their environment) is no job's, and its processes run on.
 
 use procfs::process::{Stat, all_processes};
 use rustix::io::Errno;
@@ -19,8 +20,9 @@ use std::io;
 /// The variable that carries a job's name through everything that its supervisor starts.
 pub const JOB_VARIABLE: &str = "SALTERN_JOB";
 
-/// Kills whatever of `jid` still lives in the session that `supervisor` led, and tells how many processes that were. Call it
-/// again until it says 0: what is being forked while it looks is found the next time.
+/// Kills whatever of `jid` still lives in the session that `supervisor` led, and tells how many
+/// processes that were. Call it again until it says 0: what is being forked while it looks is found
+/// the next time.
 pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
     let members = members(i64::from(supervisor))?;
     let name = format!("{JOB_VARIABLE}={jid}");
@@ -34,29 +36,41 @@ pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
     Ok(members.len())
 }
 
-/// Kills the other processes of this process's session whose [`JOB_VARIABLE`] is `mark`, and says for the operator what runs on.
+/// Kills the other processes of this process's session whose [`JOB_VARIABLE`] is `mark`, and says
+/// for the operator what runs on.
 pub fn end_own(mark: &str) -> String {
     let processes = match processes() {
         Ok(processes) => processes,
-        Err(error) => return format!("Its process group was ended; other processes of it cannot be listed: {error}."),
+        Err(error) => {
+            return format!(
+                "Its process group was ended; other processes of it cannot be listed: {error}."
+            );
+        }
     };
     let own = getpid();
     let name = format!("{JOB_VARIABLE}={mark}");
     let mut daemons = Vec::new();
     // A supervisor leads a session that is its job's alone, whatever became of the mark in there.
     let jobs_session = carries(own, &name).then(|| i64::from(own.as_raw_nonzero().get()));
-    let is_jobs =
-        |(pid, session): &&(Pid, i64)| *pid != own && (Some(*session) == jobs_session || carries(*pid, &name));
+    let is_jobs = |(pid, session): &&(Pid, i64)| {
+        *pid != own && (Some(*session) == jobs_session || carries(*pid, &name))
+    };
     for (pid, session) in processes.iter().filter(is_jobs) {
-        if !processes.contains(&(own, *session)) || kill_process(*pid, Signal::KILL) == Err(Errno::PERM) {
-            let program = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero())).unwrap_or_default();
+        if !processes.contains(&(own, *session))
+            || kill_process(*pid, Signal::KILL) == Err(Errno::PERM)
+        {
+            let program = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()))
+                .unwrap_or_default();
             daemons.push(format!("{} (pid {})", program.trim(), pid.as_raw_nonzero()));
         }
     }
     if daemons.is_empty() {
         return "Its processes were ended; none was found to run on.".into();
     }
-    format!("Its processes were ended, except these, which had detached and run on: {}.", daemons.join(", "))
+    format!(
+        "Its processes were ended, except these, which had detached and run on: {}.",
+        daemons.join(", ")
+    )
 }
 
 /// The living processes of a session.
@@ -82,7 +96,8 @@ fn session_of_living(stat: &Stat) -> Option<i64> {
 }
 
 fn carries(pid: Pid, name: &str) -> bool {
-    let environment = std::fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero())).unwrap_or_default();
+    let environment =
+        std::fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero())).unwrap_or_default();
     environment.split(|byte| *byte == 0).any(|variable| variable == name.as_bytes())
 }
 
@@ -108,9 +123,12 @@ mod tests {
     #[test]
     fn a_session_of_another_program_is_left_alone() {
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
-        // A session of its own: the one that this test runs in may have begun outside of what /proc shows here.
-        let mut stranger =
-            std::process::Command::new("setsid").args(["sleep", "60"]).spawn().expect("setsid and sleep");
+        // A session of its own: the one that this test runs in may have begun outside of what /proc
+        // shows here.
+        let mut stranger = std::process::Command::new("setsid")
+            .args(["sleep", "60"])
+            .spawn()
+            .expect("setsid and sleep");
         let session = stranger.id();
         let leads = || members(i64::from(session)).expect("read").len() == 1;
         let mut looks = 0;

@@ -6,8 +6,9 @@
 //!                      └─ Unknown(change) ─┴─ otherwise: act(&HostMut)
 //! ```
 //!
-//! **Invariants.** A look gets a handle that cannot write, and is not told whether an act will follow: `test=True` and a real run
-//! decide by the same code. What an earlier state may still bring, such as a user or a directory, is missed by the act, not by the look.
+//! **Invariants.** A look gets a handle that cannot write, and is not told whether an act will
+//! follow: `test=True` and a real run decide by the same code. What an earlier state may still
+//! bring, such as a user or a directory, is missed by the act, not by the look.
 
 use crate::host::{Host, HostMut};
 use crate::{Args, FunctionError, UsageError};
@@ -58,7 +59,12 @@ type Act = dyn FnOnce(&HostMut) -> Result<StateResult, FunctionError>;
 
 impl State {
     /// One that does not react to `watch`.
-    pub const fn new(name: &'static str, doc: &'static str, parameters: &'static [Parameter], look: Look) -> Self {
+    pub const fn new(
+        name: &'static str,
+        doc: &'static str,
+        parameters: &'static [Parameter],
+        look: Look,
+    ) -> Self {
         Self { name, doc, parameters, look, watch: None }
     }
 
@@ -81,7 +87,8 @@ impl State {
     ///
     /// Fails if a required argument is missing, or if an argument is unknown.
     pub fn bind(&self, arguments: &Map) -> Result<Args, UsageError> {
-        Args::bind(self.parameters, &[], arguments).map_err(|error| UsageError::new(self.name, self.parameters, &error))
+        Args::bind(self.parameters, &[], arguments)
+            .map_err(|error| UsageError::new(self.name, self.parameters, &error))
     }
 
     /// Looks, and acts unless `test` is set.
@@ -89,7 +96,8 @@ impl State {
         self.run_look(self.look, host, arguments, test)
     }
 
-    /// The same for a watched state that has changed; `None` if this function does not react to that.
+    /// The same for a watched state that has changed; `None` if this function does not react to
+    /// that.
     pub fn run_watch(&self, host: &HostMut, arguments: &Map, test: bool) -> Option<StateResult> {
         Some(self.run_look(self.watch?, host, arguments, test))
     }
@@ -97,7 +105,8 @@ impl State {
     fn run_look(&self, look: Look, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
         let args = self.bind(arguments).map_err(|error| error.to_string());
         let report = args.and_then(|args| {
-            let report = look(host, &args).and_then(|found| if test { found.test(host) } else { found.act(host) });
+            let report = look(host, &args)
+                .and_then(|found| if test { found.test(host) } else { found.act(host) });
             report.map_err(|failure| self.explain(&failure))
         });
         report.unwrap_or_else(StateResult::failure)
@@ -115,11 +124,15 @@ impl Found {
     }
 
     /// The host differs as `foretold` says, and `act` mends that.
-    pub fn differs(foretold: StateResult, act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static) -> Looked {
+    pub fn differs(
+        foretold: StateResult,
+        act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
+    ) -> Looked {
         Ok(Self::Differs(Change::new(StateResult { result: None, ..foretold }, act)))
     }
 
-    /// The same where the look knows the `changes`. The comments are "SUBJECT is set to be VERB" and "SUBJECT has been VERB".
+    /// The same where the look knows the `changes`. The comments are "SUBJECT is set to be VERB"
+    /// and "SUBJECT has been VERB".
     pub fn to_be(
         subject: &str,
         verb: &str,
@@ -127,29 +140,48 @@ impl Found {
         act: impl FnOnce(&HostMut) -> Result<(), FunctionError> + 'static,
     ) -> Looked {
         let done = StateResult::new(format!("{subject} has been {verb}"), changes.clone());
-        Self::differs(StateResult::new(format!("{subject} is set to be {verb}"), changes), |host| act(host).map(|()| done))
+        Self::differs(StateResult::new(format!("{subject} is set to be {verb}"), changes), |host| {
+            act(host).map(|()| done)
+        })
     }
 
     /// Only `act` can tell what changes.
-    pub fn unknown(foretold: StateResult, act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static) -> Looked {
+    pub fn unknown(
+        foretold: StateResult,
+        act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
+    ) -> Looked {
         Ok(Self::Unknown(Change::new(StateResult { result: None, may_run: true, ..foretold }, act)))
     }
 
-    /// Something is not there that an earlier state may still bring: `test=True` says so, and a real run fails.
+    /// Something is not there that an earlier state may still bring: `test=True` says so, and a
+    /// real run fails.
     pub fn lacking(complaint: String) -> Looked {
-        let comment = format!("{complaint}. This state will fail unless an earlier one provides it");
-        Self::differs(StateResult::new(comment, json!({"pending": complaint})), |_| Err(FunctionError::Failed(complaint)))
+        let comment =
+            format!("{complaint}. This state will fail unless an earlier one provides it");
+        Self::differs(StateResult::new(comment, json!({"pending": complaint})), |_| {
+            Err(FunctionError::Failed(complaint))
+        })
     }
 
-    /// For a look that asks a program or a server, which an earlier state may still bring: its failure is [`Found::lacking`].
+    /// For a look that asks a program or a server, which an earlier state may still bring: its
+    /// failure is [`Found::lacking`].
     pub fn or_lacking(looked: Looked) -> Looked {
-        if let Err(FunctionError::Failed(complaint)) = looked { Self::lacking(complaint) } else { looked }
+        if let Err(FunctionError::Failed(complaint)) = looked {
+            Self::lacking(complaint)
+        } else {
+            looked
+        }
     }
 
     fn test(self, host: &HostMut) -> Result<StateResult, FunctionError> {
-        let Self::Unknown(Change { trial: Some(trial), .. }) = self else { return Ok(self.foretell()) };
+        let Self::Unknown(Change { trial: Some(trial), .. }) = self else {
+            return Ok(self.foretell());
+        };
         let report = trial(host)?;
-        Ok(StateResult { result: report.result.filter(|good| !good || report.changes == json!({})), ..report })
+        Ok(StateResult {
+            result: report.result.filter(|good| !good || report.changes == json!({})),
+            ..report
+        })
     }
 
     /// What the look expects.
@@ -171,12 +203,19 @@ impl Found {
 
 impl Change {
     /// A change of which `test=True` reports exactly `foretold`.
-    pub fn new(foretold: StateResult, act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static) -> Self {
+    pub fn new(
+        foretold: StateResult,
+        act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
+    ) -> Self {
         Self { foretold, act: Box::new(act), trial: None }
     }
 
-    /// Lets `test=True` run `trial`: a command of which the tree promises that it only tells what would change.
-    pub fn with_trial(self, trial: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static) -> Self {
+    /// Lets `test=True` run `trial`: a command of which the tree promises that it only tells what
+    /// would change.
+    pub fn with_trial(
+        self,
+        trial: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
+    ) -> Self {
         Self { trial: Some(Box::new(trial)), ..self }
     }
 }

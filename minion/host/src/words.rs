@@ -4,11 +4,16 @@
 
 use crate::{Args, ArgumentError};
 
-/// `text`, if it consists of letters, digits and `signs`, and does not begin with a hyphen. `what` names it in the error.
+/// `text`, if it consists of letters, digits and `signs`, and does not begin with a hyphen. `what`
+/// names it in the error.
 pub fn word(what: &str, text: &str, signs: &str) -> Result<String, ArgumentError> {
-    if text.is_empty() || text.starts_with('-') || !text.chars().all(|c| c.is_alphanumeric() || signs.contains(c)) {
+    if text.is_empty()
+        || text.starts_with('-')
+        || !text.chars().all(|c| c.is_alphanumeric() || signs.contains(c))
+    {
         return Err(ArgumentError(format!(
-            "{text:?} is not valid as {what}: use letters, digits and `{signs}`, and no hyphen in front"
+            "{text:?} is not valid as {what}: use letters, digits and `{signs}`, \
+             and no hyphen in front"
         )));
     }
     Ok(text.to_owned())
@@ -56,13 +61,21 @@ impl Args {
     pub fn items(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
         let Some(value) = self.filled(name) else { return Ok(Vec::new()) };
         match value.as_str() {
-            Some(text) => Ok(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect()),
+            Some(text) => Ok(text
+                .split(',')
+                .map(str::trim)
+                .filter(|item| !item.is_empty())
+                .map(Into::into)
+                .collect()),
             None => self.texts(name),
         }
     }
 
     /// Of pairs of parameter and switch, the switches whose parameter is true.
-    pub fn switches(&self, table: &[(&str, &'static str)]) -> Result<Vec<&'static str>, ArgumentError> {
+    pub fn switches(
+        &self,
+        table: &[(&str, &'static str)],
+    ) -> Result<Vec<&'static str>, ArgumentError> {
         let set = table.iter().map(|(name, switch)| Ok(self.flag(name, false)?.then_some(*switch)));
         set.filter_map(Result::transpose).collect()
     }

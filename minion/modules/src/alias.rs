@@ -4,7 +4,7 @@
 
 use crate::host::CACHE_DIR;
 use crate::words::{file_of, line};
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, StateResult, State, parameters};
+use crate::{Args, Found, FunctionError, Host, HostMut, Looked, State, StateResult, parameters};
 use serde_json::json;
 
 const FILE: &str = "/etc/aliases";
@@ -21,7 +21,9 @@ pub(crate) const STATES: &[State] = &[
         name: "alias.present",
         doc: "Mail for name goes to target, which may be a list.",
         parameters: parameters!("name, target"),
-        look: |host, args| look(host, args, Some(line("target", args.texts("target")?.join(", ").trim())?)),
+        look: |host, args| {
+            look(host, args, Some(line("target", args.texts("target")?.join(", ").trim())?))
+        },
         watch: None,
     },
 ];
@@ -37,14 +39,22 @@ struct Entry {
 fn parse(text: &str) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     for line in text.lines() {
-        let end = if line.trim_start().starts_with('#') { 0 } else { line.find(" #").unwrap_or(line.len()) };
+        let end = if line.trim_start().starts_with('#') {
+            0
+        } else {
+            line.find(" #").unwrap_or(line.len())
+        };
         let (alias, comment) = line.split_at(line[..end].trim_end().len());
         match (entries.iter_mut().rfind(|entry| !entry.name.is_empty()), alias.split_once(':')) {
             (Some(continued), _) if alias.starts_with([' ', '\t']) => {
                 continued.target = format!("{} {}", continued.target, alias.trim()).trim().into();
             }
             (_, Some((name, target))) => {
-                entries.push(Entry { name: name.trim().into(), target: target.trim().into(), comment: comment.into() });
+                entries.push(Entry {
+                    name: name.trim().into(),
+                    target: target.trim().into(),
+                    comment: comment.into(),
+                });
             }
             (_, None) => entries.push(Entry { comment: line.trim().into(), ..Entry::default() }),
         }
@@ -67,13 +77,21 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
         (entry, Some(target)) => {
             match entry {
                 Some(entry) => entry.target.clone_from(&target),
-                None => entries.push(Entry { name: name.clone(), target: target.clone(), comment: String::new() }),
+                None => entries.push(Entry {
+                    name: name.clone(),
+                    target: target.clone(),
+                    comment: String::new(),
+                }),
             }
-            (format!("Alias {name} -> {target} is set to be added"), format!("Set email alias {name} -> {target}"))
+            (
+                format!("Alias {name} -> {target} is set to be added"),
+                format!("Set email alias {name} -> {target}"),
+            )
         }
     };
-    let line =
-        |Entry { name, target, comment }| if name.is_empty() { comment } else { format!("{name}: {target}{comment}") };
+    let line = |Entry { name, target, comment }| {
+        if name.is_empty() { comment } else { format!("{name}: {target}{comment}") }
+    };
     let changes = json!({"alias": name});
     Found::differs(StateResult::new(foretold, changes.clone()), move |host| {
         let has_database = host.has_tool("newaliases");
@@ -92,13 +110,20 @@ fn as_wanted(host: &Host, comment: String) -> Looked {
         return Found::as_wanted(comment);
     }
     let changes = json!({"newaliases": true});
-    Found::differs(StateResult::new("The database of aliases is set to be rebuilt", changes.clone()), |host| {
-        Ok(match rebuild(host) {
-            Ok(()) => StateResult::new("The database of aliases has been rebuilt", changes),
-            // The state that made the change has failed for it. This one may be about another alias.
-            Err(failure) => StateResult { warnings: vec![failure.to_string()], ..StateResult::unchanged(comment) },
-        })
-    })
+    Found::differs(
+        StateResult::new("The database of aliases is set to be rebuilt", changes.clone()),
+        |host| {
+            Ok(match rebuild(host) {
+                Ok(()) => StateResult::new("The database of aliases has been rebuilt", changes),
+                // The state that made the change has failed for it. This one may be about another
+                // alias.
+                Err(failure) => StateResult {
+                    warnings: vec![failure.to_string()],
+                    ..StateResult::unchanged(comment)
+                },
+            })
+        },
+    )
 }
 
 fn rebuild(host: &HostMut) -> Result<(), FunctionError> {

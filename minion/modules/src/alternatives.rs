@@ -1,27 +1,37 @@
-//! `alternatives.*`: which of several programs a generic name leads to. Debian's and Red Hat's `update-alternatives` take the same commands.
+//! `alternatives.*`: which of several programs a generic name leads to. Debian's and Red Hat's
+//! `update-alternatives` take the same commands.
 
 use crate::file::absolute;
 use crate::{
-    Access, Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, State, parameters,
+    Access, Args, ArgumentError, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes,
+    Program, State, parameters,
 };
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
-    State::new("alternatives.auto", "The name follows the highest priority.", parameters!("name"), auto),
+    State::new(
+        "alternatives.auto",
+        "The name follows the highest priority.",
+        parameters!("name"),
+        auto,
+    ),
     State::new(
         "alternatives.install",
         "A path is an alternative for a name.",
         parameters!("name, link, path, priority"),
         install,
     ),
-    State::new("alternatives.remove", "A path is no alternative for a name.", parameters!("name, path"), remove),
+    State::new(
+        "alternatives.remove",
+        "A path is no alternative for a name.",
+        parameters!("name, path"),
+        remove,
+    ),
     State::new("alternatives.set", "The name leads to this path.", parameters!("name, path"), set),
 ];
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::writes("alternatives.auto", |host, args| {
-        run(host, args, "auto")
-    }),
+    Function::writes("alternatives.auto", |host, args| run(host, args, "auto")),
     Function::reads("alternatives.check_exists", |host, args| {
         Ok(json!(Group::read(host, args)?.has(&args.required_text("path")?)).into())
     }),
@@ -38,7 +48,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         Ok(current(host, &name(args)?).map_or(json!(false), Into::into).into())
     }),
     Function::reads("alternatives.show_link", |host, args| {
-        let dir = if host.grain("os_family") == Some("Debian") { "/var/lib/dpkg" } else { "/var/lib" };
+        let dir =
+            if host.grain("os_family") == Some("Debian") { "/var/lib/dpkg" } else { "/var/lib" };
         let record = host.read_config(format!("{dir}/alternatives/{}", name(args)?))?;
         Ok(record.lines().nth(1).map_or(json!(false), Into::into).into())
     }),
@@ -54,11 +65,16 @@ struct Group {
 impl Group {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let ran = host.query(&command(host, args, "display")?)?;
-        Ok(Self { name: name(args)?, shown: if ran.retcode == 2 { String::new() } else { ran.checked()? } })
+        Ok(Self {
+            name: name(args)?,
+            shown: if ran.retcode == 2 { String::new() } else { ran.checked()? },
+        })
     }
 
     fn has(&self, path: &str) -> bool {
-        self.shown.lines().any(|line| line.strip_prefix(path).is_some_and(|rest| rest.starts_with(" - ")))
+        self.shown
+            .lines()
+            .any(|line| line.strip_prefix(path).is_some_and(|rest| rest.starts_with(" - ")))
     }
 
     fn missing(&self) -> Looked {
@@ -136,5 +152,7 @@ fn auto(host: &Host, args: &Args) -> Looked {
     if status.ends_with(" auto mode") || status.ends_with(" is auto.") {
         return Found::as_wanted(format!("{} already in auto mode", group.name));
     }
-    Found::to_be(&group.name, "put in auto mode", json!({"mode": "auto"}), move |host| host.execute(&program))
+    Found::to_be(&group.name, "put in auto mode", json!({"mode": "auto"}), move |host| {
+        host.execute(&program)
+    })
 }

@@ -1,11 +1,12 @@
 //! `cp.*`: files of the state tree and of URLs, copied to this host.
 //!
-//! As in Salt, a file that the tree lacks gives an empty answer. Its retcode is 1, so that a job shows it as failed.
+//! As in Salt, a file that the tree lacks gives an empty answer. Its retcode is 1, so that a job
+//! shows it as failed.
 
 use crate::file::clean::Patterns;
 use crate::host::{CACHE_DIR, Permissions, Source, cannot};
 use crate::source::{self, Algorithm, Origin};
-use crate::{Args, ArgumentError, FunctionError, Function, Host, HostMut, Outcomes, Returned};
+use crate::{Args, ArgumentError, Function, FunctionError, Host, HostMut, Outcomes, Returned};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rustix::fs::OFlags;
@@ -49,14 +50,21 @@ fn get_url(host: &HostMut, args: &Args) -> Outcomes {
     if args.get("dest").is_some() || !args.is_named("dest") {
         return cache_file(host, args);
     }
-    let Some(origin) = origin(host, args, &args.required_text("path")?)? else { return nothing(false) };
+    let Some(origin) = origin(host, args, &args.required_text("path")?)? else {
+        return nothing(false);
+    };
     Ok(Value::from(String::from_utf8_lossy(&origin.fetch(host)?.bytes()?)).into())
 }
 
 fn get_dir(host: &HostMut, args: &Args) -> Outcomes {
     let url = path_argument(host, args, "path")?;
     let (_, path) = in_tree(&url, args)?;
-    copy_dir(host, args, &url, &Path::new(&destination(host, args)?).join(path.rsplit('/').next().unwrap_or(path)))
+    copy_dir(
+        host,
+        args,
+        &url,
+        &Path::new(&destination(host, args)?).join(path.rsplit('/').next().unwrap_or(path)),
+    )
 }
 
 fn cache_file(host: &HostMut, args: &Args) -> Outcomes {
@@ -83,12 +91,15 @@ fn is_cached(host: &Host, args: &Args) -> Outcomes {
 
 fn hash_file(host: &Host, args: &Args) -> Outcomes {
     let url = args.required_text("path")?;
-    let Some(origin) = origin(host, args, &url)?.filter(|origin| !origin.is_remote()) else { return nothing("") };
+    let Some(origin) = origin(host, args, &url)?.filter(|origin| !origin.is_remote()) else {
+        return nothing("");
+    };
     let hsum = sha256(origin.fetch(host)?.open()?).map_err(cannot("read", &url))?;
     Ok(json!({"hsum": hsum, "hash_type": "sha256"}).into())
 }
 
-/// Parts gather in the cache. The last one names the hash, and the file takes its place only if it has that hash.
+/// Parts gather in the cache. The last one names the hash, and the file takes its place only if it
+/// has that hash.
 fn receive(host: &HostMut, args: &Args) -> Outcomes {
     let mut dest = PathBuf::from(destination(host, args)?);
     if let Some(name) = args.text("name")?.filter(|_| host.is_dir(&dest)) {
@@ -98,7 +109,9 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
         host.create_dirs(&dest)?;
         return Ok(json!({ dest.to_string_lossy(): true }).into());
     };
-    let chunk = BASE64_STANDARD.decode(chunk).map_err(|error| ArgumentError(format!("chunk is no base64: {error}")))?;
+    let chunk = BASE64_STANDARD
+        .decode(chunk)
+        .map_err(|error| ArgumentError(format!("chunk is no base64: {error}")))?;
     let dir = Path::new(CACHE_DIR).join("received");
     host.create_cache_dir(&dir)?;
     let partial = dir.join(blake3::hash(dest.as_os_str().as_encoded_bytes()).to_string());
@@ -133,11 +146,15 @@ fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
         if entry.is_dir && args.flag("include_empty", true)? {
             host.create_dirs(&dest)?;
         }
-        let is_chosen =
-            (args.filled("include_pat").is_none() || included.matches(&path)?) && !excluded.matches(&path)?;
+        let is_chosen = (args.filled("include_pat").is_none() || included.matches(&path)?)
+            && !excluded.matches(&path)?;
         if !entry.is_dir && is_chosen {
             host.create_dirs(dest.parent().unwrap_or(&dest))?;
-            copied.push(copy(host, &Origin::new(format!("salt://{path}?saltenv={saltenv}"), args.clone())?, &dest)?);
+            copied.push(copy(
+                host,
+                &Origin::new(format!("salt://{path}?saltenv={saltenv}"), args.clone())?,
+                &dest,
+            )?);
         }
     }
     Ok(Value::from(copied).into())
@@ -163,11 +180,18 @@ fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, Functio
 fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
     Ok(Path::new(CACHE_DIR).join(match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => {
-            format!("files/{}/{path}", Environment::new(saltenv).map_err(|error| ArgumentError(error.to_string()))?)
+            format!(
+                "files/{}/{path}",
+                Environment::new(saltenv).map_err(|error| ArgumentError(error.to_string()))?
+            )
         }
         Source::Local(_) | Source::Remote => {
             let origin = Origin::new(crate::host::without_password(url), args.clone())?;
-            format!("extrn_files/{}-{}", &blake3::hash(url.as_bytes()).to_hex()[..32], origin.file_name())
+            format!(
+                "extrn_files/{}-{}",
+                &blake3::hash(url.as_bytes()).to_hex()[..32],
+                origin.file_name()
+            )
         }
     }))
 }
@@ -175,18 +199,28 @@ fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
 fn in_tree<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str), ArgumentError> {
     match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => Ok((saltenv, path)),
-        Source::Local(_) | Source::Remote => Err(ArgumentError("a directory can only come from salt://".into())),
+        Source::Local(_) | Source::Remote => {
+            Err(ArgumentError("a directory can only come from salt://".into()))
+        }
     }
 }
 
 fn destination(host: &Host, args: &Args) -> Result<String, FunctionError> {
     let dest = path_argument(host, args, "dest")?;
-    if dest.starts_with('/') { Ok(dest) } else { Err(ArgumentError(format!("dest {dest:?} is not absolute")).into()) }
+    if dest.starts_with('/') {
+        Ok(dest)
+    } else {
+        Err(ArgumentError(format!("dest {dest:?} is not absolute")).into())
+    }
 }
 
 fn path_argument(host: &Host, args: &Args, name: &str) -> Result<String, FunctionError> {
     let text = args.required_text(name)?;
-    if args.filled("template").is_some() { source::render(host, args, &text, None, Map::new()) } else { Ok(text) }
+    if args.filled("template").is_some() {
+        source::render(host, args, &text, None, Map::new())
+    } else {
+        Ok(text)
+    }
 }
 
 fn sha256(mut content: impl Read) -> io::Result<String> {

@@ -1,16 +1,24 @@
-//! `disk.*`: how full the file systems are, by `df`, and what is on block devices. Nothing here formats or wipes.
+//! `disk.*`: how full the file systems are, by `df`, and what is on block devices. Nothing here
+//! formats or wipes.
 
-use crate::{Access, Args, ArgumentError, FunctionError, Function, Host, Outcomes};
+use crate::{Access, Args, ArgumentError, Function, FunctionError, Host, Outcomes};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("disk.blkid", blkid),
     Function::reads("disk.inodeusage", |host, args| {
-        Ok(Value::Object(df(host, &format!("i{}", flags(args)?), ["inodes", "used", "free", "use"])?).into())
+        Ok(Value::Object(df(
+            host,
+            &format!("i{}", flags(args)?),
+            ["inodes", "used", "free", "use"],
+        )?)
+        .into())
     }),
     Function::reads("disk.percent", percent),
-    Function::reads("disk.usage", |host, args| Ok(Value::Object(df(host, &flags(args)?, BLOCKS)?).into())),
+    Function::reads("disk.usage", |host, args| {
+        Ok(Value::Object(df(host, &flags(args)?, BLOCKS)?).into())
+    }),
 ];
 
 const BLOCKS: [&str; 4] = ["1K-blocks", "used", "available", "capacity"];
@@ -18,7 +26,9 @@ const BLOCKS: [&str; 4] = ["1K-blocks", "used", "available", "capacity"];
 fn flags(args: &Args) -> Result<String, ArgumentError> {
     let flags = args.text("args")?.unwrap_or_default().replace('-', "");
     if !flags.chars().all(|flag| "ahHklP".contains(flag)) {
-        return Err(ArgumentError(format!("of the flags of df only a, h, H, k, l and P can be used, not {flags}")));
+        return Err(ArgumentError(format!(
+            "of the flags of df only a, h, H, k, l and P can be used, not {flags}"
+        )));
     }
     Ok(flags)
 }
@@ -32,30 +42,40 @@ fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, FunctionError
         let words: Vec<&str> = front.split_whitespace().collect();
         let (device, figures) = words.split_last_chunk::<4>()?;
         let device = device.join(" ");
-        let fields = [("filesystem", device.as_str())].into_iter().chain(columns.into_iter().zip(*figures));
+        let fields =
+            [("filesystem", device.as_str())].into_iter().chain(columns.into_iter().zip(*figures));
         Some((mount.to_owned(), fields.collect()))
     };
     Ok(output.lines().skip(1).filter_map(row).collect())
 }
 
 fn percent(host: &Host, args: &Args) -> Outcomes {
-    let all: Value =
-        df(host, "", BLOCKS)?.into_iter().map(|(mount, mut row)| (mount, row["capacity"].take())).collect();
+    let all: Value = df(host, "", BLOCKS)?
+        .into_iter()
+        .map(|(mount, mut row)| (mount, row["capacity"].take()))
+        .collect();
     let Some(mount) = args.text("args")? else { return Ok(all.into()) };
-    let unknown = || FunctionError::Failed(format!("{mount} is no mount point: disk.usage lists them"));
+    let unknown =
+        || FunctionError::Failed(format!("{mount} is no mount point: disk.usage lists them"));
     Ok(all.get(&mount).ok_or_else(unknown)?.clone().into())
 }
 
 fn blkid(host: &Host, args: &Args) -> Outcomes {
-    let blkid =
-        host.tool("blkid").args(args.options(&[("token", "--match-token")])?).arg("--").args(args.text("device")?);
+    let blkid = host
+        .tool("blkid")
+        .args(args.options(&[("token", "--match-token")])?)
+        .arg("--")
+        .args(args.text("device")?);
     let ran = host.query(&blkid.uses(args.text("device")?, Access::ByName))?;
     if ran.retcode == 2 {
         return Ok(json!({}).into());
     }
     let device = |line: &str| {
         let (device, tags) = line.split_once(": ")?;
-        Some((device.to_owned(), shlex::split(tags)?.iter().filter_map(|tag| tag.split_once('=')).collect::<Value>()))
+        Some((
+            device.to_owned(),
+            shlex::split(tags)?.iter().filter_map(|tag| tag.split_once('=')).collect::<Value>(),
+        ))
     };
     Ok(ran.checked()?.lines().filter_map(device).collect::<Value>().into())
 }

@@ -1,6 +1,6 @@
 //! The states `gem.*`: Ruby's packages, by the `gem` of the host, of RVM or of rbenv.
 
-use crate::{Args, FunctionError, Found, Host, Looked, Program, State, parameters, python};
+use crate::{Args, Found, FunctionError, Host, Looked, Program, State, parameters, python};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
@@ -8,8 +8,8 @@ pub(crate) const STATES: &[State] = &[
         "gem.installed",
         "A gem is installed, in a version that meets the requirement.",
         parameters!(
-            "name, ruby=None, gem_bin=None, user=None, version=None, rdoc=False, ri=False, pre_releases=False, proxy=None, \
-             source=None"
+            "name, ruby=None, gem_bin=None, user=None, version=None, rdoc=False, ri=False, \
+             pre_releases=False, proxy=None, source=None"
         ),
         |host, args| Found::or_lacking(installed(host, args)),
     ),
@@ -30,7 +30,11 @@ fn installed(host: &Host, args: &Args) -> Looked {
         .args(["install", &name])
         .args((!documents).then_some("--no-document"))
         .args(args.switches(&[("pre_releases", "--prerelease")])?)
-        .args(args.options(&[("version", "--version"), ("proxy", "--http-proxy"), ("source", "--source")])?);
+        .args(args.options(&[
+            ("version", "--version"),
+            ("proxy", "--http-proxy"),
+            ("source", "--source"),
+        ])?);
     if is_installed(host, args, gem, &name)? {
         return Found::as_wanted("Gem is already installed.");
     }
@@ -46,11 +50,15 @@ fn removed(host: &Host, args: &Args) -> Looked {
     if !is_installed(host, args, gem, &name)? {
         return Found::as_wanted("Gem is not installed.");
     }
-    Found::to_be(&format!("The gem {name}"), "removed", json!({name: "Removed"}), move |host| host.execute(&uninstall))
+    Found::to_be(&format!("The gem {name}"), "removed", json!({name: "Removed"}), move |host| {
+        host.execute(&uninstall)
+    })
 }
 
 fn is_installed(host: &Host, args: &Args, gem: Program, name: &str) -> Result<bool, FunctionError> {
-    let list = gem.args(["list", "--installed", "--exact", name]).args(args.options(&[("version", "--version")])?);
+    let list = gem
+        .args(["list", "--installed", "--exact", name])
+        .args(args.options(&[("version", "--version")])?);
     let ran = host.query(&list)?;
     if ran.stdout.ends_with("false") { Ok(false) } else { ran.checked().map(|_| true) }
 }
@@ -60,7 +68,10 @@ fn gem(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let user = args.filled_line("user")?;
     let ruby = args.filled_line("ruby")?;
     let home = user.as_ref().and_then(|user| host.home(user));
-    let rvms = home.iter().map(|home| format!("{home}/.rvm/bin/rvm")).chain(["/usr/local/rvm/bin/rvm".into()]);
+    let rvms = home
+        .iter()
+        .map(|home| format!("{home}/.rvm/bin/rvm"))
+        .chain(["/usr/local/rvm/bin/rvm".into()]);
     let rbenv = match (host.tree().option("rbenv.root")?, &home) {
         (Some(root), _) => python::text(&root),
         (None, Some(home)) if user.as_deref() != Some("root") => format!("{home}/.rbenv"),

@@ -1,7 +1,8 @@
-//! The states `host.*`: names in hosts(5). A changed file has Salt's layout: one line for each address.
+//! The states `host.*`: names in hosts(5). A changed file has Salt's layout: one line for each
+//! address.
 
 use crate::words::{file_of, word};
-use crate::{Args, ArgumentError, Found, Host, Looked, StateResult, State, parameters};
+use crate::{Args, ArgumentError, Found, Host, Looked, State, StateResult, parameters};
 use serde_json::json;
 use std::net::IpAddr;
 
@@ -15,7 +16,12 @@ pub(crate) const STATES: &[State] = &[
         look: |host, args| look(host, args, false),
         watch: None,
     },
-    State::new("host.only", "/etc/hosts gives this address exactly these names.", parameters!("name, hostnames"), only),
+    State::new(
+        "host.only",
+        "/etc/hosts gives this address exactly these names.",
+        parameters!("name, hostnames"),
+        only,
+    ),
     State {
         name: "host.present",
         doc: "/etc/hosts gives this name to these addresses; with clean, to no other.",
@@ -38,8 +44,10 @@ impl Entry {
         if self.address.is_empty() {
             return Some(self.comment);
         }
-        let comment = if self.comment.is_empty() { String::new() } else { format!("\t\t# {}", self.comment) };
-        (!self.names.is_empty()).then(|| format!("{}\t\t{}{comment}", self.address, self.names.join(" ")))
+        let comment =
+            if self.comment.is_empty() { String::new() } else { format!("\t\t# {}", self.comment) };
+        (!self.names.is_empty())
+            .then(|| format!("{}\t\t{}{comment}", self.address, self.names.join(" ")))
     }
 }
 
@@ -86,7 +94,9 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
                 names.push(name.clone());
                 changes["added"][&*address] = json!([name]);
             }
-            if let Some(comment) = comment.as_deref().map(str::trim).filter(|comment| comment != old_comment) {
+            if let Some(comment) =
+                comment.as_deref().map(str::trim).filter(|comment| comment != old_comment)
+            {
                 *old_comment = comment.into();
                 changes["comment_added"][&*address] = json!([comment]);
             }
@@ -100,7 +110,10 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
         return Found::as_wanted(format!("Host {subject} already {state}"));
     }
     Found::differs(
-        StateResult::new(format!("Host {subject} would be {}", verb.to_lowercase()), changes.clone()),
+        StateResult::new(
+            format!("Host {subject} would be {}", verb.to_lowercase()),
+            changes.clone(),
+        ),
         move |host| {
             host.write(FILE, file_of(entries.into_iter().filter_map(Entry::line)), 0o644)?;
             Ok(StateResult::new(format!("{verb} host {subject}"), changes))
@@ -114,7 +127,10 @@ fn only(host: &Host, args: &Args) -> Looked {
     let text = host.read_config(FILE)?;
     check_address("name", &address)?;
     let given = args.texts("hostnames")?.join(" ");
-    let names = given.split_whitespace().map(|name| word("a host name", name, "._-")).collect::<Result<Vec<_>, _>>()?;
+    let names = given
+        .split_whitespace()
+        .map(|name| word("a host name", name, "._-"))
+        .collect::<Result<Vec<_>, _>>()?;
     let old = entry(&mut parse(&text), &address).names.join(" ");
     let new = names.join(" ");
     if old == new {
@@ -122,11 +138,15 @@ fn only(host: &Host, args: &Args) -> Looked {
     }
     let mut own = Entry { address: address.clone(), names, ..Entry::default() }.line();
     let is_about = |line: &str| line.split_whitespace().next() == Some(&address);
-    let kept = file_of(text.lines().filter_map(|line| if is_about(line) { own.take() } else { Some(line.into()) }));
+    let kept = file_of(
+        text.lines().filter_map(|line| if is_about(line) { own.take() } else { Some(line.into()) }),
+    );
     let changes = json!({&address: {"old": old, "new": new}});
     Found::to_be(&address, "changed", changes, |host| host.write(FILE, kept + &file_of(own), 0o644))
 }
 
 fn check_address(what: &str, address: &str) -> Result<IpAddr, ArgumentError> {
-    address.parse().map_err(|_| ArgumentError(format!("{what} has to be an IP address, not {address}")))
+    address
+        .parse()
+        .map_err(|_| ArgumentError(format!("{what} has to be an IP address, not {address}")))
 }

@@ -3,7 +3,7 @@
 //! **Invariant.** A module is listed for the next boot only after the kernel has taken it.
 
 use crate::words::{file_of, word};
-use crate::{Args, FunctionError, Found, Host, Looked, State, parameters};
+use crate::{Args, Found, FunctionError, Host, Looked, State, parameters};
 use std::path::Path;
 
 pub(crate) const STATES: &[State] = &[
@@ -23,7 +23,11 @@ pub(crate) const STATES: &[State] = &[
 
 fn look(host: &Host, args: &Args, present: bool) -> Looked {
     let names = args.texts(if args.get("mods").is_some() { "mods" } else { "name" })?;
-    let file = Path::new(if host.has_systemd() { "/etc/modules-load.d/salt_managed.conf" } else { "/etc/modules" });
+    let file = Path::new(if host.has_systemd() {
+        "/etc/modules-load.d/salt_managed.conf"
+    } else {
+        "/etc/modules"
+    });
     let loaded = host.read_config("/proc/modules")?;
     let old = host.read_config(file)?;
     let (mut new, mut changed, mut programs) = (old.clone(), Vec::new(), Vec::new());
@@ -32,7 +36,11 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
         let is_loaded = lists(&loaded, &name) || present && is_built_in(host, &name)?;
         let edits = args.flag("persist", false)? && lists(&new, &name) != present;
         if edits {
-            new = if present { with(&new, &name) } else { without(&new, &name, args.flag("comment", true)?) };
+            new = if present {
+                with(&new, &name)
+            } else {
+                without(&new, &name, args.flag("comment", true)?)
+            };
         }
         if is_loaded != present {
             programs.push(host.tool(if present { "modprobe" } else { "rmmod" }).arg(&name));
@@ -63,16 +71,23 @@ fn lists(text: &str, name: &str) -> bool {
 fn is_built_in(host: &Host, name: &str) -> Result<bool, FunctionError> {
     let release = host.grain("kernelrelease").unwrap_or_default();
     let paths = host.read_config(format!("/lib/modules/{release}/modules.builtin"))?;
-    Ok(paths.lines().filter_map(|path| path.rsplit('/').next()?.strip_suffix(".ko")).any(|module| lists(module, name)))
+    Ok(paths
+        .lines()
+        .filter_map(|path| path.rsplit('/').next()?.strip_suffix(".ko"))
+        .any(|module| lists(module, name)))
 }
 
 fn with(text: &str, name: &str) -> String {
-    let text =
-        file_of(text.lines().map(|line| line.strip_prefix('#').filter(|rest| rest.trim() == name).unwrap_or(line)));
+    let text = file_of(
+        text.lines()
+            .map(|line| line.strip_prefix('#').filter(|rest| rest.trim() == name).unwrap_or(line)),
+    );
     if lists(&text, name) { text } else { format!("{text}{name}\n") }
 }
 
 fn without(text: &str, name: &str, comments: bool) -> String {
-    let kept = |line: &str| if lists(line, name) { comments.then(|| format!("#{line}")) } else { Some(line.into()) };
+    let kept = |line: &str| {
+        if lists(line, name) { comments.then(|| format!("#{line}")) } else { Some(line.into()) }
+    };
     file_of(text.lines().filter_map(kept))
 }

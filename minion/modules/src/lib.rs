@@ -5,7 +5,8 @@
 //! an implementation in its module's `FUNCTIONS`. The agent and the state engine implement the rows
 //! that name them as the [`Runner`], such as `mine.get` and `state.apply`.
 //!
-//! A [`State`] is a look at the host and an act on it, through [`Host`] and [`HostMut`]. They stand in [`STATES`].
+//! A [`State`] is a look at the host and an act on it, through [`Host`] and [`HostMut`]. They stand
+//! in [`STATES`].
 //!
 //! **Invariant.** An unknown function or a wrong argument gives a failed return with a message. It
 //! is never an error of the minion.
@@ -198,7 +199,8 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Outco
                 drop(keep.send(host.stopper()));
                 call_bound(entry, &host, args)
             });
-            work.await.map_err(|error| FunctionError::Failed(format!("{name} did not finish: {error}")))?
+            work.await
+                .map_err(|error| FunctionError::Failed(format!("{name} did not finish: {error}")))?
         }
         Some(Body::Later(body)) => body(context, args).await,
         None if entry.runner == Runner::Agent => {
@@ -255,7 +257,12 @@ pub fn unavailable(function: &str) -> Outcome {
 pub fn outcome(function: &str, result: Outcomes, duration_ms: u64) -> Outcome {
     let (value, retcode) = match result {
         Ok(returned) => (returned.value, returned.retcode),
-        Err(failure) => (failure.explain(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING)).into(), 1),
+        Err(failure) => (
+            failure
+                .explain(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING))
+                .into(),
+            1,
+        ),
     };
     Outcome { kind: OutcomeKind::Finished, success: retcode == 0, retcode, value, duration_ms }
 }

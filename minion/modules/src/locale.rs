@@ -2,7 +2,9 @@
 
 use crate::host::cannot;
 use crate::words::file_of;
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters};
+use crate::{
+    Args, Found, FunctionError, Host, HostMut, Looked, Program, State, StateResult, parameters,
+};
 use serde_json::json;
 
 const SELECTION: &str = "/etc/locale.gen";
@@ -31,14 +33,20 @@ fn present(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("Locale {name} is already present"));
     }
     let changes = json!({"locale": name});
-    Found::differs(StateResult::new(format!("Locale {name} needs to be generated"), changes.clone()), move |host| {
-        generate(host, &name)?;
-        Ok(StateResult::new(format!("Generated locale {name}"), changes))
-    })
+    Found::differs(
+        StateResult::new(format!("Locale {name} needs to be generated"), changes.clone()),
+        move |host| {
+            generate(host, &name)?;
+            Ok(StateResult::new(format!("Generated locale {name}"), changes))
+        },
+    )
 }
 
 fn is_compiled(host: &Host, name: &str) -> Result<bool, FunctionError> {
-    Ok(host.output(&host.tool("locale --all-locales"))?.lines().any(|known| normal(known) == normal(name)))
+    Ok(host
+        .output(&host.tool("locale --all-locales"))?
+        .lines()
+        .any(|known| normal(known) == normal(name)))
 }
 
 /// `de_DE.UTF-8 UTF-8` and `de_DE.utf8` are one locale.
@@ -53,18 +61,22 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
         let (plain, modifier) = locale.split_at(locale.find('@').unwrap_or(locale.len()));
         let (language, codeset) = plain.split_once('.').unwrap_or((plain, "UTF-8"));
         let source = &format!("{language}{modifier}");
-        let localedef = host.tool("localedef").args(["-i", source, "-f", charmap.unwrap_or(codeset), locale]);
+        let localedef =
+            host.tool("localedef").args(["-i", source, "-f", charmap.unwrap_or(codeset), locale]);
         return host.run(&localedef)?.checked().map(drop);
     }
     let supported = host.read_config(SUPPORTED)?;
     let selection = host.read_config(SELECTION)?;
     let Some(entry) = supported.lines().find(|entry| normal(entry) == normal(name)) else {
-        return Err(FunctionError::Failed(format!("There is no locale {name}: choose one from {SUPPORTED}")));
+        return Err(FunctionError::Failed(format!(
+            "There is no locale {name}: choose one from {SUPPORTED}"
+        )));
     };
     let mut lines: Vec<&str> = selection.lines().collect();
     if !lines.contains(&entry) {
         let commented = lines.iter().rposition(|line| line.trim_matches(['#', ' ']) == entry);
-        // With the backup and the empty line that Salt leaves, so that hosts of both have equal files.
+        // With the backup and the empty line that Salt leaves, so that hosts of both have equal
+        // files.
         host.write(format!("{SELECTION}.bak"), &selection, 0o644)?;
         lines.splice(commented.map_or(lines.len()..lines.len(), |at| at..at + 1), [entry, ""]);
         host.write(SELECTION, file_of(lines), 0o644)?;
@@ -76,25 +88,36 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
 
 fn system(host: &Host, args: &Args) -> Looked {
     let name = args.word("name", "_.@-")?;
-    let path = if host.grain("os_family") == Some("Debian") { "/etc/default/locale" } else { "/etc/locale.conf" };
+    let path = if host.grain("os_family") == Some("Debian") {
+        "/etc/default/locale"
+    } else {
+        "/etc/locale.conf"
+    };
     let text = host.read_config(path)?;
     let setting = format!("LANG={name}");
-    let settings = text.lines().filter(|line| line.starts_with('L')).map(|line| line.replace(['"', '\''], ""));
-    let (current, others): (Vec<String>, Vec<String>) = settings.partition(|line| line.starts_with("LANG="));
+    let settings =
+        text.lines().filter(|line| line.starts_with('L')).map(|line| line.replace(['"', '\''], ""));
+    let (current, others): (Vec<String>, Vec<String>) =
+        settings.partition(|line| line.starts_with("LANG="));
     if current.last() == Some(&setting) {
         return Found::as_wanted(format!("System locale {name} already set"));
     }
     let changes = json!({"locale": name});
-    Found::differs(StateResult::new(format!("System locale {name} needs to be set"), changes.clone()), move |host| {
-        // localectl also tells the running systemd. Debian 13 forbids it.
-        let localectl = host.tool("localectl set-locale").arg(&setting).args(others);
-        if !host.has_systemd() || host.run(&localectl)?.retcode != 0 {
-            host.write(
-                path,
-                file_of(text.lines().filter(|line| !line.starts_with("LANG=")).chain([&*setting])),
-                0o644,
-            )?;
-        }
-        Ok(StateResult::new(format!("Set system locale {name}"), changes))
-    })
+    Found::differs(
+        StateResult::new(format!("System locale {name} needs to be set"), changes.clone()),
+        move |host| {
+            // localectl also tells the running systemd. Debian 13 forbids it.
+            let localectl = host.tool("localectl set-locale").arg(&setting).args(others);
+            if !host.has_systemd() || host.run(&localectl)?.retcode != 0 {
+                host.write(
+                    path,
+                    file_of(
+                        text.lines().filter(|line| !line.starts_with("LANG=")).chain([&*setting]),
+                    ),
+                    0o644,
+                )?;
+            }
+            Ok(StateResult::new(format!("Set system locale {name}"), changes))
+        },
+    )
 }

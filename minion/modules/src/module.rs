@@ -6,7 +6,8 @@
 //! ```
 
 use crate::{
-    Args, ArgumentError, FunctionError, Found, Host, HostMut, Invocation, Looked, StateResult, State, parameters, python,
+    Args, ArgumentError, Found, FunctionError, Host, HostMut, Invocation, Looked, State,
+    StateResult, parameters, python,
 };
 use saltern_wire::catalog::{self, Form};
 use saltern_wire::{Map, Value};
@@ -36,10 +37,14 @@ pub fn module_run_calls(arguments: &Map) -> Vec<Invocation> {
     if calls.is_empty() { old_form(&args).into_iter().collect() } else { calls }
 }
 
-/// Each call with its key, which may have a suffix behind a colon so that one function can stand twice.
+/// Each call with its key, which may have a suffix behind a colon so that one function can stand
+/// twice.
 fn new_form(args: &Args) -> Vec<(String, Invocation)> {
     let call = |key: &String| {
-        let mut call = Invocation { function: key.split(':').next().unwrap_or(key).into(), ..Invocation::default() };
+        let mut call = Invocation {
+            function: key.split(':').next().unwrap_or(key).into(),
+            ..Invocation::default()
+        };
         for item in args.list(key) {
             match item.as_object() {
                 Some(keywords) => call.keywords.extend(keywords.clone()),
@@ -59,12 +64,19 @@ fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
     };
     for parameter in parameters {
         let keys = [format!("m_{}", parameter.name), parameter.name.into()];
-        let Some((key, value)) = keys.iter().find_map(|key| args.keywords().get_key_value(key)) else { continue };
+        let Some((key, value)) = keys.iter().find_map(|key| args.keywords().get_key_value(key))
+        else {
+            continue;
+        };
         match parameter.form {
-            Form::Required | Form::Optional(_) => drop(call.keywords.insert(parameter.name.into(), value.clone())),
+            Form::Required | Form::Optional(_) => {
+                drop(call.keywords.insert(parameter.name.into(), value.clone()))
+            }
             Form::Rest => {
                 let before = parameters.iter().filter(|parameter| parameter.is_single());
-                call.arguments = before.map(|it| call.keywords.shift_remove(it.name).unwrap_or_default()).collect();
+                call.arguments = before
+                    .map(|it| call.keywords.shift_remove(it.name).unwrap_or_default())
+                    .collect();
                 call.arguments.extend_from_slice(args.list(key));
             }
             Form::Keywords => {}
@@ -81,18 +93,25 @@ fn look(_: &Host, args: &Args) -> Looked {
         let call = old_form(args)?;
         let name = call.function.clone();
         return Found::unknown(
-            StateResult::new(format!("Module function {name} is set to execute"), json!({"call": name})),
+            StateResult::new(
+                format!("Module function {name} is set to execute"),
+                json!({"call": name}),
+            ),
             move |host| {
                 let value = run(host, &call)?;
-                let report = StateResult::new(format!("Module function {name} executed"), json!({"ret": value}));
+                let report = StateResult::new(
+                    format!("Module function {name} executed"),
+                    json!({"ret": value}),
+                );
                 Ok(StateResult { result: Some(succeeded(&value)), ..report })
             },
         );
     }
     let names = calls.iter().map(|(_, call)| call.function.as_str()).collect::<Vec<_>>().join(", ");
-    Found::unknown(StateResult::new(format!("Function {names} to be executed."), json!({"call": names})), |host| {
-        Ok(run_all(host, calls))
-    })
+    Found::unknown(
+        StateResult::new(format!("Function {names} to be executed."), json!({"call": names})),
+        |host| Ok(run_all(host, calls)),
+    )
 }
 
 fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
@@ -103,10 +122,14 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
         match run(host, &call) {
             Ok(value) if succeeded(&value) => {
                 let said = if value.is_object() { value.get("comment") } else { Some(&value) };
-                successes.push(format!("{key}: {}", said.map_or_else(|| "Success".into(), python::text)));
+                successes.push(format!(
+                    "{key}: {}",
+                    said.map_or_else(|| "Success".into(), python::text)
+                ));
                 changes.insert(key, value);
             }
-            Ok(value) => failures.push(format!("'{key}': {}", python::text(value.get("comment").unwrap_or(&value)))),
+            Ok(value) => failures
+                .push(format!("'{key}': {}", python::text(value.get("comment").unwrap_or(&value)))),
             Err(failure) => failures.push(failure.to_string()),
         }
     }
@@ -116,15 +139,23 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
 
 fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {
     let name = &call.function;
-    let result = if catalog::find(name).is_some() { Some(crate::call(host, call)) } else { host.tree().call(call) };
-    let result = result.ok_or_else(|| FunctionError::Failed(format!("Unavailable function: {name}.")))?;
+    let result = if catalog::find(name).is_some() {
+        Some(crate::call(host, call))
+    } else {
+        host.tree().call(call)
+    };
+    let result =
+        result.ok_or_else(|| FunctionError::Failed(format!("Unavailable function: {name}.")))?;
     let parameters = catalog::parameters_of(name).unwrap_or(catalog::ANYTHING);
     Ok(result
-        .map_err(|failure| FunctionError::Failed(format!("'{name}' failed: {}", failure.explain(name, parameters))))?
+        .map_err(|failure| {
+            FunctionError::Failed(format!("'{name}' failed: {}", failure.explain(name, parameters)))
+        })?
         .value)
 }
 
-/// A function has failed if it returns `False`, or a mapping that holds a false `result` or a `retcode` other than 0.
+/// A function has failed if it returns `False`, or a mapping that holds a false `result` or a
+/// `retcode` other than 0.
 fn succeeded(value: &Value) -> bool {
     let is_good = |(key, value): (&String, &Value)| match key.as_str() {
         "result" => succeeded(value),

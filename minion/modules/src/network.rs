@@ -40,7 +40,10 @@ fn describe(interface: &Interface) -> Value {
 }
 
 fn interfaces(_: &Context, _: &Args) -> Outcomes {
-    let all: Map = read_interfaces().iter().map(|interface| (interface.name.clone(), describe(interface))).collect();
+    let all: Map = read_interfaces()
+        .iter()
+        .map(|interface| (interface.name.clone(), describe(interface)))
+        .collect();
     Ok(Value::Object(all).into())
 }
 

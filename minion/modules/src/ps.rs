@@ -1,12 +1,12 @@
 //! `ps.*`: processes, processors and memory, in the shapes of Salt, which are those of psutil.
 //!
-//! **Invariants.** The environment of a process is never read. A signal goes to single processes, never to a group or to all, and
-//! `ps.pkill` spares the process that runs it, and those above.
+//! **Invariants.** The environment of a process is never read. A signal goes to single processes,
+//! never to a group or to all, and `ps.pkill` spares the process that runs it, and those above.
 
 use crate::host::cannot;
 use crate::paths::LastLink;
 use crate::timezone::{formatted, now};
-use crate::{Args, ArgumentError, FunctionError, Function, Host, HostMut, Outcomes};
+use crate::{Args, ArgumentError, Function, FunctionError, Host, HostMut, Outcomes};
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_wire::Value;
 use serde_json::json;
@@ -19,13 +19,9 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("ps.cpu_percent", cpu_percent),
     Function::reads("ps.disk_usage", disk_usage),
     Function::reads("ps.get_pid_list", |_, _| Ok(json!(pids(|_| true)?).into())),
-    Function::writes("ps.kill_pid", |_, args| {
-        Ok(json!(kill(pid(args)?, signal(args)?)?).into())
-    }),
+    Function::writes("ps.kill_pid", |_, args| Ok(json!(kill(pid(args)?, signal(args)?)?).into())),
     Function::reads("ps.network_io_counters", network_io_counters),
-    Function::reads("ps.num_cpus", |_, _| {
-        Ok(json!(processors()?.cpus().len()).into())
-    }),
+    Function::reads("ps.num_cpus", |_, _| Ok(json!(processors()?.cpus().len()).into())),
     Function::reads("ps.pgrep", pgrep),
     Function::writes("ps.pkill", pkill),
     Function::reads("ps.proc_info", proc_info),
@@ -34,9 +30,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         Ok(usage(memory.total_swap(), memory.used_swap(), memory.free_swap()).into())
     }),
     Function::reads("ps.top", top),
-    Function::reads("ps.total_physical_memory", |_, _| {
-        Ok(json!(memory()?.total_memory()).into())
-    }),
+    Function::reads("ps.total_physical_memory", |_, _| Ok(json!(memory()?.total_memory()).into())),
     Function::reads("ps.virtual_memory", virtual_memory),
 ];
 
@@ -66,8 +60,12 @@ fn memory() -> Result<System, FunctionError> {
 
 fn pids(fits: impl Fn(&Process) -> bool) -> Result<Vec<u32>, FunctionError> {
     let system = processes()?;
-    let mut pids: Vec<u32> =
-        system.processes().values().filter(|found| fits(found)).map(|found| found.pid().as_u32()).collect();
+    let mut pids: Vec<u32> = system
+        .processes()
+        .values()
+        .filter(|found| fits(found))
+        .map(|found| found.pid().as_u32())
+        .collect();
     pids.sort_unstable();
     Ok(pids)
 }
@@ -81,7 +79,10 @@ fn name(process: &Process) -> String {
     let kept = process.name().to_string_lossy();
     let command = command(process);
     let program = command.first().and_then(|path| path.rsplit('/').next());
-    program.filter(|program| kept.len() >= 15 && program.starts_with(&*kept)).unwrap_or(&kept).into()
+    program
+        .filter(|program| kept.len() >= 15 && program.starts_with(&*kept))
+        .unwrap_or(&kept)
+        .into()
 }
 
 fn user(host: &Host, process: &Process) -> Option<String> {
@@ -99,8 +100,11 @@ fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
     if pattern.is_empty() {
         return Err(ArgumentError("an empty pattern fits every process: name one".into()).into());
     }
-    let source =
-        if args.flag("pattern_is_regex", false)? { pattern.as_str().into() } else { fancy_regex::escape(&pattern) };
+    let source = if args.flag("pattern_is_regex", false)? {
+        pattern.as_str().into()
+    } else {
+        fancy_regex::escape(&pattern)
+    };
     let regex = fancy_regex::Regex::new(&source).map_err(cannot("read the pattern", &pattern))?;
     pids(|process| {
         let text = if full { command(process).join(" ") } else { name(process) };
@@ -118,8 +122,11 @@ fn pkill(host: &HostMut, args: &Args) -> Outcomes {
     let signal = signal(args)?;
     let mut killed = Vec::new();
     let system = processes()?;
-    let callers = std::iter::successors(sysinfo::get_current_pid().ok(), |pid| system.process(*pid)?.parent());
-    let callers: Vec<u32> = callers.map(sysinfo::Pid::as_u32).take(system.processes().len()).collect();
+    let callers = std::iter::successors(sysinfo::get_current_pid().ok(), |pid| {
+        system.process(*pid)?.parent()
+    });
+    let callers: Vec<u32> =
+        callers.map(sysinfo::Pid::as_u32).take(system.processes().len()).collect();
     for pid in matching(host, args)?.into_iter().filter(|pid| !callers.contains(pid)) {
         killed.extend(kill(pid, signal)?.then_some(pid));
     }
@@ -132,7 +139,8 @@ fn pid(args: &Args) -> Result<u32, ArgumentError> {
 
 fn signal(args: &Args) -> Result<Signal, ArgumentError> {
     let number = args.integer("signal")?.unwrap_or(Signal::TERM.as_raw());
-    Signal::from_named_raw(number).ok_or_else(|| ArgumentError(format!("signal has to be from 1 to 31, not {number}")))
+    Signal::from_named_raw(number)
+        .ok_or_else(|| ArgumentError(format!("signal has to be from 1 to 31, not {number}")))
 }
 
 /// Whether the process was there.
@@ -148,7 +156,11 @@ fn proc_info(host: &Host, args: &Args) -> Outcomes {
     let pid = pid(args)?;
     let attributes = args.items("attrs")?;
     let system = processes()?;
-    let gone = || FunctionError::Failed(format!("There is no process {pid}: ps.get_pid_list names those that run"));
+    let gone = || {
+        FunctionError::Failed(format!(
+            "There is no process {pid}: ps.get_pid_list names those that run"
+        ))
+    };
     let process = system.process(sysinfo::Pid::from_u32(pid)).ok_or_else(gone)?;
     let info = json!({
         "pid": pid, "ppid": process.parent().map_or(0, sysinfo::Pid::as_u32), "name": name(process),
@@ -156,10 +168,17 @@ fn proc_info(host: &Host, args: &Args) -> Outcomes {
         "create_time": process.start_time(), "memory_info": [process.memory(), process.virtual_memory()],
     });
     if let Some(name) = attributes.iter().find(|name| info.get(name).is_none()) {
-        return Err(ArgumentError(format!("a process has no attribute {name}: call without attrs to see all")).into());
+        return Err(ArgumentError(format!(
+            "a process has no attribute {name}: call without attrs to see all"
+        ))
+        .into());
     }
-    Ok(if attributes.is_empty() { info } else { attributes.iter().map(|name| (name, info[name].clone())).collect() }
-        .into())
+    Ok(if attributes.is_empty() {
+        info
+    } else {
+        attributes.iter().map(|name| (name, info[name].clone())).collect()
+    }
+    .into())
 }
 
 fn top(host: &Host, args: &Args) -> Outcomes {
@@ -185,10 +204,17 @@ fn top(host: &Host, args: &Args) -> Outcomes {
 
 fn cpu_percent(host: &Host, args: &Args) -> Outcomes {
     let mut system = processors()?;
-    host.sleep(args.seconds("interval")?.unwrap_or_default().max(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL))?;
+    host.sleep(
+        args.seconds("interval")?.unwrap_or_default().max(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL),
+    )?;
     system.refresh_cpu_usage();
     let each: Value = system.cpus().iter().map(|cpu| tenths(cpu.usage().into())).collect();
-    Ok(if args.flag("per_cpu", false)? { each } else { json!(tenths(system.global_cpu_usage().into())) }.into())
+    Ok(if args.flag("per_cpu", false)? {
+        each
+    } else {
+        json!(tenths(system.global_cpu_usage().into()))
+    }
+    .into())
 }
 
 fn tenths(number: f64) -> f64 {
@@ -208,7 +234,10 @@ fn virtual_memory(_: &Host, _: &Args) -> Outcomes {
 
 fn disk_usage(host: &Host, args: &Args) -> Outcomes {
     let path = args.required_text("path")?;
-    let handle = host.resolver().handle(path.as_ref(), LastLink::Follow).map_err(cannot("measure", &path))?;
+    let handle = host
+        .resolver()
+        .handle(path.as_ref(), LastLink::Follow)
+        .map_err(cannot("measure", &path))?;
     let found = rustix::fs::fstatvfs(handle).map_err(cannot("measure", &path))?;
     let blocks = [found.f_blocks, found.f_blocks.saturating_sub(found.f_bfree), found.f_bavail];
     let [total, used, free] = blocks.map(|blocks| blocks * found.f_frsize);
@@ -220,7 +249,8 @@ fn boot_time(host: &Host, args: &Args) -> Outcomes {
         return Ok(json!(System::boot_time().map_err(unreadable)?).into());
     };
     let booted =
-        jiff::Timestamp::from_second(System::boot_time().map_err(unreadable)?.cast_signed()).unwrap_or_default();
+        jiff::Timestamp::from_second(System::boot_time().map_err(unreadable)?.cast_signed())
+            .unwrap_or_default();
     formatted(&booted.to_zoned(now(host)?.time_zone().clone()), &format)
 }
 
@@ -228,8 +258,10 @@ fn network_io_counters(_: &Host, args: &Args) -> Outcomes {
     use sysinfo::NetworkData as Data;
     let networks = Networks::new_with_refreshed_list().map_err(unreadable)?;
     let only = args.text("interface")?;
-    let chosen: Vec<_> =
-        networks.iter().filter(|(name, _)| only.as_ref().is_none_or(|only| *name == only.as_str())).collect();
+    let chosen: Vec<_> = networks
+        .iter()
+        .filter(|(name, _)| only.as_ref().is_none_or(|only| *name == only.as_str()))
+        .collect();
     let sum = |counter: fn(&Data) -> u64| chosen.iter().map(|(_, data)| counter(data)).sum::<u64>();
     let counters = json!({
         "bytes_sent": sum(Data::total_transmitted), "bytes_recv": sum(Data::total_received),

@@ -4,7 +4,7 @@
 
 use crate::host::{Permissions, cannot};
 use crate::words::{line, word};
-use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, State, parameters};
+use crate::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, State, parameters};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_wire::Map;
 use std::io::Read;
@@ -21,8 +21,8 @@ pub(crate) const STATES: &[State] = &[
         "ssh_auth.absent",
         "A user's authorized_keys lacks this key, or those of a source.",
         parameters!(
-            "name, user, enc='ssh-rsa', comment='', source='', options=None, config='.ssh/authorized_keys', \
-             fingerprint_hash_type=None"
+            "name, user, enc='ssh-rsa', comment='', source='', options=None, \
+             config='.ssh/authorized_keys', fingerprint_hash_type=None"
         ),
         |host, args| {
             let keys = named_keys(host, args, "name")?;
@@ -33,8 +33,8 @@ pub(crate) const STATES: &[State] = &[
         "ssh_auth.manage",
         "A user's authorized_keys has these keys and no other.",
         parameters!(
-            "name, ssh_keys, user, enc='ssh-rsa', comment='', source='', options=None, config='.ssh/authorized_keys', \
-             fingerprint_hash_type=None, **kwargs"
+            "name, ssh_keys, user, enc='ssh-rsa', comment='', source='', options=None, \
+             config='.ssh/authorized_keys', fingerprint_hash_type=None, **kwargs"
         ),
         manage,
     ),
@@ -42,8 +42,8 @@ pub(crate) const STATES: &[State] = &[
         "ssh_auth.present",
         "A user's authorized_keys has this key, or those of a source.",
         parameters!(
-            "name, user, enc='ssh-rsa', comment='', source='', options=None, config='.ssh/authorized_keys', \
-             fingerprint_hash_type=None, **kwargs"
+            "name, user, enc='ssh-rsa', comment='', source='', options=None, \
+             config='.ssh/authorized_keys', fingerprint_hash_type=None, **kwargs"
         ),
         |host, args| look(host, args, &named_keys(host, args, "name")?, |_| false),
     ),
@@ -52,7 +52,9 @@ pub(crate) const STATES: &[State] = &[
 /// Null, which a loop over a missing pillar leaves, is not the wish to remove every key.
 fn manage(host: &Host, args: &Args) -> Looked {
     if args.get("ssh_keys").is_none() {
-        return Err(ArgumentError("ssh_keys has no value: write [] to remove every key".into()).into());
+        return Err(
+            ArgumentError("ssh_keys has no value: write [] to remove every key".into()).into()
+        );
     }
     let listed = args.texts("ssh_keys")?.join(" ");
     let goes = |stored: &Key| listed.split_whitespace().all(|word| word != stored.key);
@@ -90,7 +92,9 @@ impl Key {
             Some(other) => word("enc", other, "-@.")?,
         };
         let unknown = || ArgumentError(format!("enc {enc} is no type of key, as ssh-ed25519 is"));
-        let mut key = Self::parse(&text).or_else(|| Self::parse(&format!("{enc} {text}"))).ok_or_else(unknown)?;
+        let mut key = Self::parse(&text)
+            .or_else(|| Self::parse(&format!("{enc} {text}")))
+            .ok_or_else(unknown)?;
         let has_source = args.filled("source").is_some();
         if args.filled("options").is_some() && (key.options.is_empty() || has_source) {
             key.options = line("options", &args.texts("options")?.join(","))?;
@@ -105,7 +109,9 @@ impl Key {
         let Self { options, enc, key, comment } = self;
         let line = format!("{options} {enc} {key} {comment}\n");
         if BASE64_STANDARD.decode(key).is_err() || Self::parse(&line).as_ref() != Some(self) {
-            return Err(ArgumentError("the name is no public key in Base64, or its options lack quotes".into()));
+            return Err(ArgumentError(
+                "the name is no public key in Base64, or its options lack quotes".into(),
+            ));
         }
         Ok(line.trim_start().into())
     }
@@ -129,7 +135,8 @@ fn first_field(text: &str) -> (&str, &str) {
 fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, FunctionError> {
     let mut lines = args.texts(argument)?;
     if let Some(source) = args.filled_line("source")? {
-        let text = String::from_utf8_lossy(&host.fetch(&source, args.saltenv())?.bytes()?).into_owned();
+        let text =
+            String::from_utf8_lossy(&host.fetch(&source, args.saltenv())?.bytes()?).into_owned();
         lines = text
             .lines()
             .map(str::trim)
@@ -137,7 +144,10 @@ fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, Func
             .map(Into::into)
             .collect();
         if lines.is_empty() {
-            return Err(FunctionError::Failed(format!("No keys detected in {}", crate::host::without_password(&source))));
+            return Err(FunctionError::Failed(format!(
+                "No keys detected in {}",
+                crate::host::without_password(&source)
+            )));
         }
     }
     lines.iter().map(|line| Ok(Key::given(line, args)?)).collect()
@@ -190,17 +200,25 @@ impl KeyFile {
     fn of(host: &Host, args: &Args, user: &str) -> Result<Option<Self>, FunctionError> {
         let Some(home) = host.home(user) else { return Ok(None) };
         let config = args.filled_line("config")?.unwrap_or(".ssh/authorized_keys".into());
-        let parts: Vec<String> = config.split("%%").map(|part| part.replace("%u", user).replace("%h", &home)).collect();
+        let parts: Vec<String> =
+            config.split("%%").map(|part| part.replace("%u", user).replace("%h", &home)).collect();
         let path = host.follow(Path::new(&home).join(parts.join("%")))?;
         let owner = Permissions { uid: host.uid(user), gid: host.primary_gid(user), mode: None };
         Ok(Some(Self { home: host.resolve(home), path, owner }))
     }
 
     fn read(&self, host: &Host) -> Result<Vec<u8>, FunctionError> {
-        let (Some(file), mut bytes) = (host.open(&self.path)?, Vec::new()) else { return Ok(Vec::new()) };
-        file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(cannot("read", &self.path))?;
+        let (Some(file), mut bytes) = (host.open(&self.path)?, Vec::new()) else {
+            return Ok(Vec::new());
+        };
+        file.take(FILE_BYTES_MAX + 1)
+            .read_to_end(&mut bytes)
+            .map_err(cannot("read", &self.path))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(cannot("read", &self.path)(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20)));
+            return Err(cannot("read", &self.path)(format!(
+                "it is larger than {} MiB",
+                FILE_BYTES_MAX >> 20
+            )));
         }
         Ok(bytes)
     }

@@ -1,11 +1,14 @@
 //! The states `ssh_known_hosts.*`: keys of hosts in a user's or the host's `known_hosts`.
 //!
-//! **Invariants.** Of scanned keys, a fingerprint admits only the one that has it. A user's file is read and written as that user, who
-//! therefore gains nothing by putting a link in its place.
+//! **Invariants.** Of scanned keys, a fingerprint admits only the one that has it. A user's file is
+//! read and written as that user, who therefore gains nothing by putting a link in its place.
 
 use crate::host::{Permissions, cannot};
 use crate::words::file_of;
-use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters};
+use crate::{
+    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State,
+    StateResult, parameters,
+};
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
 use hmac::{Hmac, KeyInit, Mac};
 use saltern_wire::Value;
@@ -23,10 +26,11 @@ pub(crate) const STATES: &[State] = &[
     },
     State {
         name: "ssh_known_hosts.present",
-        doc: "known_hosts has the given key of this host, the one with a fingerprint, or those that the host shows.",
+        doc: "known_hosts has the given key of this host, the one with a fingerprint, \
+              or those that the host shows.",
         parameters: parameters!(
-            "name, user=None, fingerprint=None, key=None, port=None, enc=None, config=None, hash_known_hosts=True, \
-             timeout=5, fingerprint_hash_type=None"
+            "name, user=None, fingerprint=None, key=None, port=None, enc=None, config=None, \
+             hash_known_hosts=True, timeout=5, fingerprint_hash_type=None"
         ),
         look: present,
         watch: None,
@@ -47,10 +51,17 @@ struct Key {
 impl Key {
     /// The key in a line, if the line is about `hostname`.
     fn of(line: &str, hostname: &str) -> Option<Self> {
-        let [names, enc, key, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-        let salt = names.strip_prefix("|1|").and_then(|rest| BASE64_STANDARD.decode(rest.split('|').next()?).ok());
+        let [names, enc, key, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let salt = names
+            .strip_prefix("|1|")
+            .and_then(|rest| BASE64_STANDARD.decode(rest.split('|').next()?).ok());
         let wanted = salt.map_or_else(|| hostname.into(), |salt| hashed(hostname, &salt));
-        names.split(',').any(|name| name == wanted).then(|| Self { enc: enc.into(), key: key.into() })
+        names
+            .split(',')
+            .any(|name| name == wanted)
+            .then(|| Self { enc: enc.into(), key: key.into() })
     }
 
     /// In Salt's hexadecimal notation or in that of OpenSSH. The length tells the hash.
@@ -65,8 +76,14 @@ impl Key {
 
 /// A name as `HashKnownHosts` writes it.
 fn hashed(hostname: &str, salt: &[u8]) -> String {
-    let mac = Hmac::<sha1::Sha1>::new_from_slice(salt).expect("HMAC takes any length").chain_update(hostname);
-    format!("|1|{}|{}", BASE64_STANDARD.encode(salt), BASE64_STANDARD.encode(mac.finalize().into_bytes()))
+    let mac = Hmac::<sha1::Sha1>::new_from_slice(salt)
+        .expect("HMAC takes any length")
+        .chain_update(hostname);
+    format!(
+        "|1|{}|{}",
+        BASE64_STANDARD.encode(salt),
+        BASE64_STANDARD.encode(mac.finalize().into_bytes())
+    )
 }
 
 /// A `known_hosts` file, and the host that a state is about.
@@ -91,13 +108,18 @@ impl KnownHosts {
         host.check_parents(&path)?;
         let text = match &user {
             None if path.is_relative() => {
-                return Err(ArgumentError(format!("without a user, config has to be absolute, not {config}")).into());
+                return Err(ArgumentError(format!(
+                    "without a user, config has to be absolute, not {config}"
+                ))
+                .into());
             }
             None => host.read_config(&path)?,
             Some(_) if home.is_none() || !host.is_file(&path) => String::new(),
-            Some(_) => {
-                host.output(&Program::new("cat").path_arg("", host.path(&path), Access::Open).runas(user.clone()))?
-            }
+            Some(_) => host.output(
+                &Program::new("cat")
+                    .path_arg("", host.path(&path), Access::Open)
+                    .runas(user.clone()),
+            )?,
         };
         Ok(Self { user, config, path, text, hostname })
     }
@@ -107,7 +129,8 @@ impl KnownHosts {
     }
 
     fn describe(&self, keys: &[Key]) -> Value {
-        let describe = |Key { enc, key }: &Key| json!({"hostname": self.hostname, "enc": enc, "key": key});
+        let describe =
+            |Key { enc, key }: &Key| json!({"hostname": self.hostname, "enc": enc, "key": key});
         if keys.is_empty() { Value::Null } else { keys.iter().map(describe).collect() }
     }
 
@@ -128,15 +151,22 @@ impl KnownHosts {
             }
             // Other hosts of the line keep their key.
             let (names, key) = line.trim().split_once(char::is_whitespace)?;
-            let others =
-                Vec::from_iter(names.split(',').filter(|name| *name != self.hostname && !name.starts_with('|')));
+            let others = Vec::from_iter(
+                names.split(',').filter(|name| *name != self.hostname && !name.starts_with('|')),
+            );
             (!others.is_empty()).then(|| format!("{} {key}", others.join(",")))
         }));
         for Key { enc, key } in new {
             // A salt has to be unique, not secret.
-            let salt =
-                blake3::hash(format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros()).as_bytes());
-            let name = if hashes { hashed(&self.hostname, &salt.as_bytes()[..20]) } else { self.hostname.clone() };
+            let salt = blake3::hash(
+                format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros())
+                    .as_bytes(),
+            );
+            let name = if hashes {
+                hashed(&self.hostname, &salt.as_bytes()[..20])
+            } else {
+                self.hostname.clone()
+            };
             text += &format!("{name} {enc} {key}\n");
         }
         Ok(text)
@@ -149,7 +179,11 @@ impl KnownHosts {
             return host.write(path, text, 0o600);
         }
         if self.user.is_some() {
-            let replace = Program::new("sh").args(["-c", REPLACE, "sh"]).path_arg("", host.path(path), Access::ByName);
+            let replace = Program::new("sh").args(["-c", REPLACE, "sh"]).path_arg(
+                "",
+                host.path(path),
+                Access::ByName,
+            );
             return host.execute(&replace.runas(self.user.clone()).stdin(text));
         }
         path.parent().map(|dir| host.create_dirs(dir)).transpose()?;
@@ -163,8 +197,12 @@ fn present(host: &Host, args: &Args) -> Looked {
     let stored = file.keys();
     let KnownHosts { hostname, config, .. } = &file;
     let wanted = match (args.filled_line("key")?, args.filled_line("fingerprint")?) {
-        (Some(_), _) => Ok(vec![Key { enc: args.word("enc", "-@.")?, key: args.word("key", "+/=")? }]),
-        (None, Some(fingerprint)) if stored.iter().any(|key| key.has(&fingerprint)) => Ok(Vec::new()),
+        (Some(_), _) => {
+            Ok(vec![Key { enc: args.word("enc", "-@.")?, key: args.word("key", "+/=")? }])
+        }
+        (None, Some(fingerprint)) if stored.iter().any(|key| key.has(&fingerprint)) => {
+            Ok(Vec::new())
+        }
         // An earlier state may still bring ssh-keyscan: a failure is the act's.
         (None, fingerprint) => scan(host, hostname, fingerprint.as_deref(), args),
     };
@@ -175,25 +213,40 @@ fn present(host: &Host, args: &Args) -> Looked {
     // Salt hashes a given key with `ssh-keygen -H`, which keeps the file as it was before that.
     let keeps_plain = hashes && args.filled("key").is_some();
     let done = format!("{hostname}'s key saved to {config}");
-    Found::differs(StateResult::new(format!("Key for {hostname} is set to be added to {config}"), changes), move |host| {
-        let wanted = wanted?;
-        if keeps_plain {
-            file.write(host, &file.path.with_added_extension("old"), file.text_with(host, &wanted, false)?)?;
-        }
-        Ok(StateResult::new(done, file.replace(host, &wanted, hashes)?))
-    })
+    Found::differs(
+        StateResult::new(format!("Key for {hostname} is set to be added to {config}"), changes),
+        move |host| {
+            let wanted = wanted?;
+            if keeps_plain {
+                file.write(
+                    host,
+                    &file.path.with_added_extension("old"),
+                    file.text_with(host, &wanted, false)?,
+                )?;
+            }
+            Ok(StateResult::new(done, file.replace(host, &wanted, hashes)?))
+        },
+    )
 }
 
-fn scan(host: &Host, hostname: &str, fingerprint: Option<&str>, args: &Args) -> Result<Vec<Key>, FunctionError> {
+fn scan(
+    host: &Host,
+    hostname: &str,
+    fingerprint: Option<&str>,
+    args: &Args,
+) -> Result<Vec<Key>, FunctionError> {
     let mut keyscan = host.tool("ssh-keyscan");
     for (name, option) in [("port", "-p"), ("enc", "-t"), ("timeout", "-T")] {
         keyscan = keyscan.args(args.filled_line(name)?.map(|value| format!("{option}{value}")));
     }
     let shown = host.output(&keyscan.arg(args.required_text("name")?))?;
     let keys = shown.lines().filter_map(|line| Key::of(line, hostname));
-    let keys: Vec<Key> = keys.filter(|key| fingerprint.is_none_or(|fingerprint| key.has(fingerprint))).collect();
+    let keys: Vec<Key> =
+        keys.filter(|key| fingerprint.is_none_or(|fingerprint| key.has(fingerprint))).collect();
     if keys.is_empty() {
-        return Err(FunctionError::Failed(format!("{hostname} shows no such key: check fingerprint and enc")));
+        return Err(FunctionError::Failed(format!(
+            "{hostname} shows no such key: check fingerprint and enc"
+        )));
     }
     Ok(keys)
 }

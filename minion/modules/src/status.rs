@@ -1,6 +1,6 @@
 //! `status.*`: how the host is doing, read from `/proc` when asked; nothing is kept at rest.
 
-use super::{Args, Context, FunctionError, Function, Outcomes};
+use super::{Args, Context, Function, FunctionError, Outcomes};
 use crate::paths::{LastLink, Resolver};
 use crate::timezone::{formatted, now};
 use saltern_wire::{Map, Value};
@@ -28,7 +28,8 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
     let mut paths: Vec<String> = named.clone();
     if named.is_empty() {
         // The kernel escapes spaces and the like in octal.
-        let unescape = |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
+        let unescape =
+            |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
         paths = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(unescape).collect();
     }
     let mut usage = Map::new();
@@ -42,7 +43,8 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
                 let total = found.f_blocks * found.f_frsize;
                 usage.insert(path, json!({"available": available, "total": total}));
             }
-            // A mount that this user may not look at is left out of the overview, and named when it was asked for.
+            // A mount that this user may not look at is left out of the overview, and named when it
+            // was asked for.
             Err(_) if named.is_empty() => {}
             Err(error) => return Err(FunctionError::Failed(format!("{path}: {error}"))),
         }
@@ -52,7 +54,8 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
 
 fn loadavg(_: &Context, _: &Args) -> Outcomes {
     let text = read("/proc/loadavg")?;
-    let figures: Vec<f64> = text.split_whitespace().take(3).filter_map(|figure| figure.parse().ok()).collect();
+    let figures: Vec<f64> =
+        text.split_whitespace().take(3).filter_map(|figure| figure.parse().ok()).collect();
     let [one, five, fifteen] = figures[..] else {
         return Err(FunctionError::Failed(format!("/proc/loadavg holds {text:?}")));
     };
@@ -87,7 +90,8 @@ fn users() -> BTreeMap<String, String> {
 
 fn procs(_: &Context, _: &Args) -> Outcomes {
     let users = users();
-    let entries = std::fs::read_dir("/proc").map_err(|error| FunctionError::Failed(format!("/proc: {error}")))?;
+    let entries = std::fs::read_dir("/proc")
+        .map_err(|error| FunctionError::Failed(format!("/proc: {error}")))?;
     let mut pids: Vec<u32> =
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok()).collect();
     pids.sort_unstable();
@@ -114,11 +118,17 @@ fn procs(_: &Context, _: &Args) -> Outcomes {
 fn uptime(_: &Context, _: &Args) -> Outcomes {
     let text = read("/proc/uptime")?;
     let seconds = text.split(['.', ' ']).next().and_then(|digits| digits.parse::<i64>().ok());
-    let Some(seconds) = seconds else { return Err(FunctionError::Failed(format!("/proc/uptime holds {text:?}"))) };
+    let Some(seconds) = seconds else {
+        return Err(FunctionError::Failed(format!("/proc/uptime holds {text:?}")));
+    };
     let stat = read("/proc/stat")?;
-    let since = stat.lines().find_map(|line| line.strip_prefix("btime ")).and_then(|digits| digits.trim().parse().ok());
+    let since = stat
+        .lines()
+        .find_map(|line| line.strip_prefix("btime "))
+        .and_then(|digits| digits.trim().parse().ok());
     let since: i64 = since.unwrap_or(0);
-    let since_iso = jiff::Timestamp::from_second(since).map(|time| time.to_string()).unwrap_or_default();
+    let since_iso =
+        jiff::Timestamp::from_second(since).map(|time| time.to_string()).unwrap_or_default();
     Ok(json!({
         "seconds": seconds,
         "days": seconds / 86_400,

@@ -1,8 +1,12 @@
-//! The states `supervisord.*`: a program of supervisord, or with a colon behind the name a group of them.
+//! The states `supervisord.*`: a program of supervisord, or with a colon behind the name a group of
+//! them.
 //!
-//! **Caveat.** With `update`, the look has supervisord read its configuration, which starts and stops nothing.
+//! **Caveat.** With `update`, the look has supervisord read its configuration, which starts and
+//! stops nothing.
 
-use crate::{Access, Args, FunctionError, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{
+    Access, Args, Found, FunctionError, Host, HostMut, Looked, Program, State, parameters,
+};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
@@ -16,7 +20,9 @@ pub(crate) const STATES: &[State] = &[
     State::new(
         "supervisord.running",
         "A program of supervisord runs. It is restarted when a watched state changes.",
-        parameters!("name, restart=False, update=False, user=None, conf_file=None, bin_env=None, **kwargs"),
+        parameters!(
+            "name, restart=False, update=False, user=None, conf_file=None, bin_env=None, **kwargs"
+        ),
         |host, args| Found::or_lacking(running(host, args)),
     )
     .on_watch(|host, args| Found::or_lacking(running(host, &args.clone().or("restart", true)))),
@@ -48,8 +54,11 @@ impl Service {
         const SOME_ARE_STOPPED: i32 = 3;
         let ran = host.query(&self.supervisorctl.clone().arg("status"))?;
         let status = if ran.retcode == SOME_ARE_STOPPED { ran.stdout } else { ran.checked()? };
-        let is_own = |name: &str| name == self.name || self.name.ends_with(':') && name.starts_with(&self.name);
-        let rows = status.lines().filter_map(|line| line.split_once(' ')).filter(|(name, _)| is_own(name));
+        let is_own = |name: &str| {
+            name == self.name || self.name.ends_with(':') && name.starts_with(&self.name)
+        };
+        let rows =
+            status.lines().filter_map(|line| line.split_once(' ')).filter(|(name, _)| is_own(name));
         Ok(rows.filter_map(|(_, rest)| rest.split_whitespace().next()).map(Into::into).collect())
     }
 
@@ -66,7 +75,9 @@ fn running(host: &Host, args: &Args) -> Looked {
     let service = Service::read(host, args)?;
     let states = service.states(host)?;
     let subject = format!("Service {}", service.name);
-    let reread = args.flag("update", false)?.then(|| host.output(&service.supervisorctl.clone().arg("reread")));
+    let reread = args
+        .flag("update", false)?
+        .then(|| host.output(&service.supervisorctl.clone().arg("reread")));
     let reread = reread.transpose()?.unwrap_or_default();
     let is_outdated = reread.lines().any(|line| line.split(':').next() == Some(service.group()));
     let verb = if states.is_empty() {
@@ -91,7 +102,11 @@ fn running(host: &Host, args: &Args) -> Looked {
 fn dead(host: &Host, args: &Args) -> Looked {
     let service = Service::read(host, args)?;
     let subject = format!("Service {}", service.name);
-    if !service.states(host)?.iter().any(|state| matches!(state.as_str(), "RUNNING" | "STARTING" | "BACKOFF")) {
+    if !service
+        .states(host)?
+        .iter()
+        .any(|state| matches!(state.as_str(), "RUNNING" | "STARTING" | "BACKOFF"))
+    {
         return Found::as_wanted(format!("{subject} is not running"));
     }
     Found::to_be(&subject, "stopped", json!({&service.name: "stopped"}), move |host| {

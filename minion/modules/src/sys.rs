@@ -12,9 +12,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::now("sys.state_doc", state_doc),
 ];
 
-/// Whether `name` is wanted: everything if nothing is named, a function by its name, a module's functions by its.
+/// Whether `name` is wanted: everything if nothing is named, a function by its name, a module's
+/// functions by its.
 fn is_wanted(name: &str, wanted: &[String]) -> bool {
-    let of = |want: &String| name == want || name.strip_prefix(want.as_str()).is_some_and(|rest| rest.starts_with('.'));
+    let of = |want: &String| {
+        name == want || name.strip_prefix(want.as_str()).is_some_and(|rest| rest.starts_with('.'))
+    };
     wanted.is_empty() || wanted.iter().any(of)
 }
 
@@ -30,17 +33,25 @@ fn doc(_: &Context, args: &Args) -> Outcomes {
 
 fn list_functions(_: &Context, args: &Args) -> Outcomes {
     let wanted = args.rest_texts()?;
-    let names: Vec<&str> = catalog::all().map(|entry| entry.name).filter(|name| is_wanted(name, &wanted)).collect();
+    let names: Vec<&str> =
+        catalog::all().map(|entry| entry.name).filter(|name| is_wanted(name, &wanted)).collect();
     Ok(json!(names).into())
 }
 
 fn state_doc(_: &Context, args: &Args) -> Outcomes {
     let wanted = args.rest_texts()?;
     let states = all_states().filter(|state| is_wanted(state.name, &wanted));
-    Ok(states.map(|state| (state.name, format!("{}\n\n    {}\n", state.doc, state.usage()))).collect::<Value>().into())
+    Ok(states
+        .map(|state| (state.name, format!("{}\n\n    {}\n", state.doc, state.usage())))
+        .collect::<Value>()
+        .into())
 }
 
 fn list_state_functions(_: &Context, args: &Args) -> Outcomes {
     let wanted = args.rest_texts()?;
-    Ok(all_states().map(|state| state.name).filter(|name| is_wanted(name, &wanted)).collect::<Value>().into())
+    Ok(all_states()
+        .map(|state| state.name)
+        .filter(|name| is_wanted(name, &wanted))
+        .collect::<Value>()
+        .into())
 }

@@ -2,11 +2,13 @@
 //!
 //! **Invariant.** A name cannot lead out of `/proc/sys`.
 //!
-//! **Caveat.** As in Salt, the file is written first: it keeps a value that the running kernel refuses, as in an image that is being built.
+//! **Caveat.** As in Salt, the file is written first: it keeps a value that the running kernel
+//! refuses, as in an image that is being built.
 
 use crate::words::{file_of, line};
 use crate::{
-    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, StateResult, State, parameters,
+    Args, ArgumentError, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes, State,
+    StateResult, parameters,
 };
 use saltern_wire::Value;
 use serde_json::json;
@@ -51,7 +53,9 @@ impl Setting {
         let is_path = name.chars().find(|c| "./".contains(*c)) == Some('/');
         let path = if is_path { name.clone() } else { swap_separators(&name) };
         if path.split('/').any(|part| matches!(part, "" | "..")) {
-            return Err(ArgumentError(format!("{name} is no name of a kernel setting, as vm.swappiness is")));
+            return Err(ArgumentError(format!(
+                "{name} is no name of a kernel setting, as vm.swappiness is"
+            )));
         }
         let value = line("value", args.text("value")?.unwrap_or_default().trim())?;
         Ok(Self { name, path: Path::new(DIR).join(path), value })
@@ -71,7 +75,10 @@ impl Setting {
     }
 
     fn unknown(&self) -> FunctionError {
-        FunctionError::Failed(format!("The kernel has no setting {}: check the name, or load its module", self.name))
+        FunctionError::Failed(format!(
+            "The kernel has no setting {}: check the name, or load its module",
+            self.name
+        ))
     }
 
     /// The text of a file with this setting in it.
@@ -80,8 +87,9 @@ impl Setting {
         let mut is_named = false;
         let spellings = [self.name.as_str(), &swap_separators(&self.name)];
         let text = file_of(if text.is_empty() { HEAD } else { text }.lines().map(|line| {
-            let value =
-                line.split_once('=').filter(|(name, _)| spellings.contains(&name.trim().trim_start_matches('-')));
+            let value = line
+                .split_once('=')
+                .filter(|(name, _)| spellings.contains(&name.trim().trim_start_matches('-')));
             is_named |= value.is_some();
             if value.is_some_and(|(_, value)| !self.is(value)) { &own } else { line }
         }));
@@ -96,7 +104,8 @@ fn swap_separators(name: &str) -> String {
 fn present(host: &Host, args: &Args) -> Looked {
     args.required_text("value")?;
     let setting = Setting::read(args)?;
-    let default = if host.has_systemd() { "/etc/sysctl.d/99-salt.conf" } else { "/etc/sysctl.conf" };
+    let default =
+        if host.has_systemd() { "/etc/sysctl.d/99-salt.conf" } else { "/etc/sysctl.conf" };
     let config = PathBuf::from(args.filled_line("config")?.unwrap_or(default.into()));
     let old = host.read_config(&config)?;
     let new = setting.kept_in(&old);
@@ -105,8 +114,12 @@ fn present(host: &Host, args: &Args) -> Looked {
     if is_live && new.lines().eq(old.lines()) {
         return Found::as_wanted(format!("Sysctl value {name} = {value} is already set"));
     }
-    let done = StateResult::new(format!("Updated sysctl value {name} = {value}"), json!({name: value}));
-    let foretold = StateResult::new(format!("Sysctl option {name} set to be changed to {value}"), done.changes.clone());
+    let done =
+        StateResult::new(format!("Updated sysctl value {name} = {value}"), json!({name: value}));
+    let foretold = StateResult::new(
+        format!("Sysctl option {name} set to be changed to {value}"),
+        done.changes.clone(),
+    );
     Found::differs(foretold, move |host| {
         config.parent().map(|dir| host.create_dirs(dir)).transpose()?;
         host.write(config, new, 0o644)?;
@@ -121,8 +134,10 @@ fn persist(host: &HostMut, args: &Args) -> Outcomes {
 }
 
 fn show(host: &Host, _: &Args) -> Outcomes {
-    let public =
-        host.walk(DIR, usize::MAX)?.into_iter().filter(|(_, found)| found.is_file() && found.mode() & 0o004 != 0);
+    let public = host
+        .walk(DIR, usize::MAX)?
+        .into_iter()
+        .filter(|(_, found)| found.is_file() && found.mode() & 0o004 != 0);
     let setting = |path: PathBuf| {
         let name = swap_separators(path.strip_prefix(DIR).ok()?.to_str()?);
         Some((name, host.read_text(&path).ok()??.trim_end().to_owned()))

@@ -1,4 +1,5 @@
-//! `system.*`: turning the host off and on, its name, and its time. Setting the clock is left to NTP.
+//! `system.*`: turning the host off and on, its name, and its time. Setting the clock is left to
+//! NTP.
 
 use crate::timezone::{formatted, now};
 use crate::words::file_of;
@@ -22,33 +23,40 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("system.reboot", |host, args| shutdown(host, args, "-r")),
     Function::writes("system.set_computer_desc", set_description),
     Function::writes("system.set_computer_name", set_name),
-    Function::writes("system.shutdown", |host, args| {
-        shutdown(host, args, "-h")
-    }),
+    Function::writes("system.shutdown", |host, args| shutdown(host, args, "-h")),
 ];
 
 fn shutdown(host: &HostMut, args: &Args, how: &str) -> Outcomes {
-    let when = args.integer::<u32>("at_time")?.map_or("now".into(), |minutes| format!("+{minutes}"));
+    let when =
+        args.integer::<u32>("at_time")?.map_or("now".into(), |minutes| format!("+{minutes}"));
     Ok(json!(host.run(&host.tool("shutdown").args([how, &when]))?.checked()?).into())
 }
 
 fn time(host: &Host, args: &Args, format: &str) -> Outcomes {
     let Some(text) = args.text("utc_offset")? else { return formatted(&now(host)?, format) };
     let offset = strtime::parse("%z", &text).ok().and_then(|parsed| parsed.offset());
-    let offset = offset.ok_or_else(|| ArgumentError(format!("utc_offset has to look like +0200, not {text}")))?;
+    let offset = offset
+        .ok_or_else(|| ArgumentError(format!("utc_offset has to look like +0200, not {text}")))?;
     formatted(&now(host)?.with_time_zone(offset.to_time_zone()), format)
 }
 
 fn description(host: &Host, _: &Args) -> Outcomes {
-    let words = host.read_config(MACHINE_INFO)?.lines().find_map(|line| shlex::split(line.strip_prefix(DESCRIPTION)?));
+    let words = host
+        .read_config(MACHINE_INFO)?
+        .lines()
+        .find_map(|line| shlex::split(line.strip_prefix(DESCRIPTION)?));
     Ok(words.map_or(json!(false), |words| json!(words.join(" "))).into())
 }
 
 fn set_description(host: &HostMut, args: &Args) -> Outcomes {
     let escape = |text: String, sign| text.replace(sign, &format!("\\{sign}"));
-    let escaped = ['\\', '"', '$', '`'].into_iter().fold(args.line("desc")?.unwrap_or_default(), escape);
-    let others = file_of(host.read_config(MACHINE_INFO)?.lines().filter(|line| !line.starts_with(DESCRIPTION)));
-    host.write(MACHINE_INFO, format!("{others}{DESCRIPTION}\"{escaped}\"\n"), 0o644).map(|()| json!(true).into())
+    let escaped =
+        ['\\', '"', '$', '`'].into_iter().fold(args.line("desc")?.unwrap_or_default(), escape);
+    let others = file_of(
+        host.read_config(MACHINE_INFO)?.lines().filter(|line| !line.starts_with(DESCRIPTION)),
+    );
+    host.write(MACHINE_INFO, format!("{others}{DESCRIPTION}\"{escaped}\"\n"), 0o644)
+        .map(|()| json!(true).into())
 }
 
 fn set_name(host: &HostMut, args: &Args) -> Outcomes {

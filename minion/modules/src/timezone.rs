@@ -1,11 +1,14 @@
-//! `timezone.*`: the host's time zone, which is the link `/etc/localtime`, and whether its hardware clock runs in UTC.
+//! `timezone.*`: the host's time zone, which is the link `/etc/localtime`, and whether its hardware
+//! clock runs in UTC.
 //!
-//! **Invariant.** Setting the zone changes files only. `timedatectl set-timezone` would also tell the kernel, which can move the clock.
+//! **Invariant.** Setting the zone changes files only. `timedatectl set-timezone` would also tell
+//! the kernel, which can move the clock.
 
 use crate::host::cannot;
 use crate::words::file_of;
 use crate::{
-    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, StateResult, State, parameters,
+    Args, ArgumentError, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes, State,
+    StateResult, parameters,
 };
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -31,12 +34,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("timezone.get_hwclock", |host, _| {
         Ok(json!(if is_clock_local(host)? { "localtime" } else { "UTC" }).into())
     }),
-    Function::reads("timezone.get_offset", |host, _| {
-        formatted(&now(host)?, "%z")
-    }),
-    Function::reads("timezone.get_zone", |host, _| {
-        Ok(json!(zone(host)?).into())
-    }),
+    Function::reads("timezone.get_offset", |host, _| formatted(&now(host)?, "%z")),
+    Function::reads("timezone.get_zone", |host, _| Ok(json!(zone(host)?).into())),
     Function::reads("timezone.get_zonecode", |host, _| formatted(&now(host)?, "%Z")),
     Function::writes("timezone.set_hwclock", set_hwclock),
     Function::writes("timezone.set_zone", |host, args| {
@@ -49,14 +48,18 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 
 /// The time in the host's zone.
 pub(crate) fn now(host: &Host) -> Result<Zoned, FunctionError> {
-    let zone = host.read(LOCALTIME)?.map_or(Ok(TimeZone::UTC), |rules| TimeZone::tzif("local", &rules));
+    let zone =
+        host.read(LOCALTIME)?.map_or(Ok(TimeZone::UTC), |rules| TimeZone::tzif("local", &rules));
     let now = Timestamp::from_microsecond(host.context.clock.wall_unix_micros().cast_signed());
     zone.and_then(|zone| Ok(now?.to_zoned(zone))).map_err(cannot("read", LOCALTIME))
 }
 
 /// A time as strftime(3) writes it.
 pub(crate) fn formatted(time: &Zoned, format: &str) -> Outcomes {
-    Ok(json!(jiff::fmt::strtime::format(format, time).map_err(cannot("write the time as", format))?).into())
+    Ok(json!(
+        jiff::fmt::strtime::format(format, time).map_err(cannot("write the time as", format))?
+    )
+    .into())
 }
 
 fn system(host: &Host, args: &Args) -> Looked {
@@ -92,11 +95,14 @@ fn rules(zone: &str) -> PathBuf {
 }
 
 fn zone(host: &Host) -> Result<String, FunctionError> {
-    let linked = host.link(LOCALTIME).and_then(|target| Some(target.to_str()?.split_once("zoneinfo/")?.1.to_owned()));
+    let linked = host
+        .link(LOCALTIME)
+        .and_then(|target| Some(target.to_str()?.split_once("zoneinfo/")?.1.to_owned()));
     Ok(linked.or(host.read_text("/etc/timezone")?).map_or("UTC".into(), |zone| zone.trim().into()))
 }
 
-/// By its name, so `UTC` is not `Etc/UTC`; by its rules alone where the host has a copy and no link.
+/// By its name, so `UTC` is not `Etc/UTC`; by its rules alone where the host has a copy and no
+/// link.
 fn has_zone(host: &Host, name: &str) -> Result<bool, FunctionError> {
     let is_named = host.link(LOCALTIME).is_none() || zone(host)? == name;
     Ok(is_named && host.is_file(rules(name)) && host.read(rules(name))? == host.read(LOCALTIME)?)
@@ -120,17 +126,28 @@ fn is_clock_local(host: &Host) -> Result<bool, FunctionError> {
 
 fn set_clock_local(host: &HostMut, local: bool) -> Result<(), FunctionError> {
     if host.has_systemd() {
-        return host.run(&host.tool("timedatectl set-local-rtc").arg(local.to_string()))?.checked().map(drop);
+        return host
+            .run(&host.tool("timedatectl set-local-rtc").arg(local.to_string()))?
+            .checked()
+            .map(drop);
     }
     let old = host.read_config(ADJTIME)?;
     let mut old = old.lines();
-    let lines = [old.next().unwrap_or("0.0 0 0"), old.next().unwrap_or("0"), if local { "LOCAL" } else { "UTC" }];
+    let lines = [
+        old.next().unwrap_or("0.0 0 0"),
+        old.next().unwrap_or("0"),
+        if local { "LOCAL" } else { "UTC" },
+    ];
     host.write(ADJTIME, file_of(lines), 0o644)
 }
 
 fn set_hwclock(host: &HostMut, args: &Args) -> Outcomes {
     match args.required_text("clock")?.as_str() {
-        clock @ ("UTC" | "localtime") => set_clock_local(host, clock == "localtime").map(|()| json!(true).into()),
-        other => Err(ArgumentError(format!("clock has to be UTC or localtime, not {other}")).into()),
+        clock @ ("UTC" | "localtime") => {
+            set_clock_local(host, clock == "localtime").map(|()| json!(true).into())
+        }
+        other => {
+            Err(ArgumentError(format!("clock has to be UTC or localtime, not {other}")).into())
+        }
     }
 }

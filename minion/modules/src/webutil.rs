@@ -1,7 +1,9 @@
-//! The states `webutil.*`: users in a file of Apache's `htpasswd`. The password stands on no command line.
+//! The states `webutil.*`: users in a file of Apache's `htpasswd`. The password stands on no
+//! command line.
 //!
-//! On a full disk `htpasswd` would cut the file short, so it works on a copy. That is written back in place, because containers mount
-//! this one file and must not go on admitting a user that has been removed.
+//! On a full disk `htpasswd` would cut the file short, so it works on a copy. That is written back
+//! in place, because containers mount this one file and must not go on admitting a user that has
+//! been removed.
 //!
 //! **Caveat.** With `runas` it works on the file itself, with that user's rights.
 
@@ -9,7 +11,10 @@ use crate::args::check_options;
 use crate::file::absolute;
 use crate::host::cannot;
 use crate::paths::Place;
-use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{
+    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State,
+    parameters,
+};
 use rustix::fs::OFlags;
 use serde_json::json;
 use std::os::unix::fs::FileExt;
@@ -25,7 +30,10 @@ pub(crate) const STATES: &[State] = &[
     State::new(
         "webutil.user_exists",
         "An htpasswd file has this user; with update, with this password.",
-        parameters!("name, password=None, htpasswd_file=None, options='', force=False, runas=None, update=False"),
+        parameters!(
+            "name, password=None, htpasswd_file=None, options='', force=False, runas=None, \
+             update=False"
+        ),
         exists,
     ),
 ];
@@ -47,7 +55,11 @@ impl User {
     }
 
     fn htpasswd(&self, host: &Host, switches: &str, file: &Path) -> Program {
-        host.tool("htpasswd").arg(switches).path_arg("", file, Access::Create).arg(&self.name).runas(self.runas.clone())
+        host.tool("htpasswd")
+            .arg(switches)
+            .path_arg("", file, Access::Create)
+            .arg(&self.name)
+            .runas(self.runas.clone())
     }
 
     fn edit(&self, host: &HostMut, switches: &str, input: &str) -> Result<(), FunctionError> {
@@ -55,8 +67,10 @@ impl User {
         if self.runas.is_some() {
             return run(&host.path(&self.file));
         }
-        let copy = tempfile::NamedTempFile::new().map_err(cannot("write to", std::env::temp_dir()))?;
-        std::fs::write(&copy, host.read(&self.file)?.unwrap_or_default()).map_err(cannot("write", copy.path()))?;
+        let copy =
+            tempfile::NamedTempFile::new().map_err(cannot("write to", std::env::temp_dir()))?;
+        std::fs::write(&copy, host.read(&self.file)?.unwrap_or_default())
+            .map_err(cannot("write", copy.path()))?;
         run(copy.path())?;
         let edited = std::fs::read(&copy).map_err(cannot("read", copy.path()))?;
         if !host.is_file(&self.file) {
@@ -66,11 +80,13 @@ impl User {
     }
 }
 
-/// Writes first what lies behind the old end: if there is no room for that, the file stays as it was.
+/// Writes first what lies behind the old end: if there is no room for that, the file stays as it
+/// was.
 fn overwrite(place: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
     let file = place.open(OFlags::WRONLY)?;
     let old_len = file.metadata()?.len();
-    let growth = usize::try_from(old_len).ok().and_then(|end| content.get(end..)).unwrap_or_default();
+    let growth =
+        usize::try_from(old_len).ok().and_then(|end| content.get(end..)).unwrap_or_default();
     if let Err(error) = file.write_all_at(growth, old_len) {
         return file.set_len(old_len).and(Err(error));
     }
@@ -82,18 +98,24 @@ fn exists(host: &Host, args: &Args) -> Looked {
     let user = User::read(host, args)?;
     let switches = format!("-i{}", args.text("options")?.unwrap_or_default());
     check_options(std::slice::from_ref(&switches), "imBdsp25C0134678", &[])?;
-    let password = args.line("password")?.ok_or_else(|| ArgumentError("password is missing".into()));
+    let password =
+        args.line("password")?.ok_or_else(|| ArgumentError("password is missing".into()));
     if user.is_known && !args.flag("force", false)? {
         let verify = user.htpasswd(host, "-iv", &host.path(&user.file));
-        if !args.flag("update", false)? || host.query(&verify.stdin(password.clone()? + "\n"))?.retcode == 0 {
+        if !args.flag("update", false)?
+            || host.query(&verify.stdin(password.clone()? + "\n"))?.retcode == 0
+        {
             return Found::as_wanted("User already known");
         }
     }
-    let switches = if host.is_file(&user.file) { switches } else { switches.replacen('i', "ci", 1) };
+    let switches =
+        if host.is_file(&user.file) { switches } else { switches.replacen('i', "ci", 1) };
     let input = password? + "\n";
     let subject = format!("User '{}'", user.name);
     let verb = format!("written to {}", user.file);
-    Found::to_be(&subject, &verb, json!({&user.name: true}), move |host| user.edit(host, &switches, &input))
+    Found::to_be(&subject, &verb, json!({&user.name: true}), move |host| {
+        user.edit(host, &switches, &input)
+    })
 }
 
 fn absent(host: &Host, args: &Args) -> Looked {

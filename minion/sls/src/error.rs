@@ -82,7 +82,13 @@ impl Place {
 impl Error {
     /// Creates an error without a place.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, place: Place::default(), message: message.into(), summary: None, via: Vec::new() }
+        Self {
+            kind,
+            place: Place::default(),
+            message: message.into(),
+            summary: None,
+            via: Vec::new(),
+        }
     }
 
     /// Creates an error of the kind [`ErrorKind::Other`] without a place.
@@ -130,7 +136,8 @@ impl Error {
     /// The error travels as the source of the result, so that its kind survives the rendering.
     pub(crate) fn into_jinja(self) -> minijinja::Error {
         let error = self.with_context("");
-        minijinja::Error::new(minijinja::ErrorKind::InvalidOperation, error.message.clone()).with_source(error)
+        minijinja::Error::new(minijinja::ErrorKind::InvalidOperation, error.message.clone())
+            .with_source(error)
     }
 }
 
@@ -162,6 +169,9 @@ impl fmt::Display for Error {
             write!(f, "{}: ", self.place)?;
         }
         f.write_str(&self.message)?;
-        self.via.iter().filter(|place| !place.file.is_empty()).try_for_each(|place| write!(f, " (from {place})"))
+        self.via
+            .iter()
+            .filter(|place| !place.file.is_empty())
+            .try_for_each(|place| write!(f, " (from {place})"))
     }
 }

@@ -1,7 +1,9 @@
-//! What a minion could obtain of a pillar by inventing a grain. Its id and its labels it cannot invent.
+//! What a minion could obtain of a pillar by inventing a grain. Its id and its labels it cannot
+//! invent.
 //!
-//! **Caveats.** Targets are parsed; templates are only searched for the word, in top files, includes, files with encrypted
-//! values, and the lines that set a key on which an external source depends.
+//! **Caveats.** Targets are parsed; templates are only searched for the word, in top files,
+//! includes, files with encrypted values, and the lines that set a key on which an external source
+//! depends.
 
 use crate::data::{Value, get, items, pairs, text};
 use crate::error::{Error, Place};
@@ -40,7 +42,12 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
         // One environment that is broken must not hide what the others expose.
         for document in top::documents(renderer, &environment, TOP).unwrap_or_default() {
             for (name, targets) in pairs(&document.data) {
-                in_targets(renderer, &targets, &|target| document.place(&[&text(&name), target]), &mut found);
+                in_targets(
+                    renderer,
+                    &targets,
+                    &|target| document.place(&[&text(&name), target]),
+                    &mut found,
+                );
             }
         }
         for sls in renderer.expand(&environment, "*", &Place::default())? {
@@ -49,14 +56,19 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
                 found.extend(in_path_keys(renderer, path, source));
             }
             match file {
-                Ok(Some((path, source))) if path == TOP => found.extend(in_template(&path, &source, "which SLS")),
+                Ok(Some((path, source))) if path == TOP => {
+                    found.extend(in_template(&path, &source, "which SLS"))
+                }
                 Ok(Some((path, source))) if source.contains(PGP_BEGIN) => {
                     found.extend(in_template(&path, &source, &sls))
                 }
                 Ok(Some((path, source))) => {
                     let all = in_template(&path, &source, "which include");
                     let lines = include_lines(&source);
-                    found.extend(all.into_iter().filter(|exposure| lines.contains(&(exposure.place.line - 1))));
+                    found.extend(
+                        all.into_iter()
+                            .filter(|exposure| lines.contains(&(exposure.place.line - 1))),
+                    );
                 }
                 Ok(None) | Err(_) => {}
             }
@@ -78,11 +90,17 @@ fn in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Exposure> 
     found
 }
 
-fn in_targets(renderer: &Renderer, targets: &Value, place: &dyn Fn(&str) -> Place, found: &mut Vec<Exposure>) {
+fn in_targets(
+    renderer: &Renderer,
+    targets: &Value,
+    place: &dyn Fn(&str) -> Place,
+    found: &mut Vec<Exposure>,
+) {
     for (target, entries) in pairs(targets) {
         let target = text(&target);
         let entries = items(&entries);
-        let kind = top::option(&entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
+        let kind =
+            top::option(&entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
         if trusts_grains(renderer, &kind, &target, 0) {
             let sls = entries.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
             found.push(Exposure { place: place(&target), target, sls });
@@ -99,24 +117,31 @@ fn trusts_grains(renderer: &Renderer, kind: &str, target: &str, depth: usize) ->
         "ipcidr" => true,
         "nodegroup" if depth < GROUPS_MAX => {
             let group = get(&renderer.option("nodegroups"), target).unwrap_or_default();
-            items(&group).iter().any(|part| trusts_grains(renderer, "compound", &text(part), depth + 1))
-        }
-        "compound" => target.split_whitespace().filter_map(|word| word.split_once('@')).any(|(prefix, target)| {
-            let kinds = [('G', "grain"), ('P', "grain"), ('S', "ipcidr"), ('N', "nodegroup")];
-            kinds
+            items(&group)
                 .iter()
-                .any(|(letter, kind)| prefix.starts_with(*letter) && trusts_grains(renderer, kind, target, depth))
-        }),
+                .any(|part| trusts_grains(renderer, "compound", &text(part), depth + 1))
+        }
+        "compound" => target.split_whitespace().filter_map(|word| word.split_once('@')).any(
+            |(prefix, target)| {
+                let kinds = [('G', "grain"), ('P', "grain"), ('S', "ipcidr"), ('N', "nodegroup")];
+                kinds.iter().any(|(letter, kind)| {
+                    prefix.starts_with(*letter) && trusts_grains(renderer, kind, target, depth)
+                })
+            },
+        ),
         _ => false,
     }
 }
 
 fn in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
-    let tags = (1..).zip(source.lines()).filter(|(_, text)| text.contains("{%") || text.contains("{{"));
+    let tags =
+        (1..).zip(source.lines()).filter(|(_, text)| text.contains("{%") || text.contains("{{"));
     let exposure = |(line, text): (usize, &str)| {
-        let mut read = text.split("grains").skip(1).filter_map(|rest| words(rest).find(|word| *word != "get"));
+        let mut read =
+            text.split("grains").skip(1).filter_map(|rest| words(rest).find(|word| *word != "get"));
         let grain = read.find(|grain| !is_proven(grain)).map(|grain| format!("grains.{grain}"));
-        let target = grain.or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))?;
+        let target =
+            grain.or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))?;
         Some(Exposure { place: Place { file: path.into(), line }, target, sls: sls.into() })
     };
     tags.filter_map(exposure).collect()

@@ -1,6 +1,7 @@
 //! A minion's pillar from a pillar tree: top file, includes, merging.
 //!
-//! **Invariants.** One file that does not render fails the whole pillar: a part of it would look like the whole to a state.
+//! **Invariants.** One file that does not render fails the whole pillar: a part of it would look
+//! like the whole to a state.
 
 pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, exposed};
 pub use crate::jinja::MINE_FUNCTIONS;
@@ -14,9 +15,17 @@ use indexmap::IndexMap;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
-/// The execution functions that a master runs on its host for a pillar template, if it has `pillar_host_access`.
-pub const HOST_FUNCTIONS: [&str; 7] =
-    ["cmd.run", "cmd.run_stdout", "cmd.shell", "cmd.retcode", "file.read", "file.file_exists", "file.directory_exists"];
+/// The execution functions that a master runs on its host for a pillar template, if it has
+/// `pillar_host_access`.
+pub const HOST_FUNCTIONS: [&str; 7] = [
+    "cmd.run",
+    "cmd.run_stdout",
+    "cmd.shell",
+    "cmd.retcode",
+    "file.read",
+    "file.file_exists",
+    "file.directory_exists",
+];
 
 /// Data of a pillar, and the files that it was merged from.
 #[derive(Clone)]
@@ -66,26 +75,32 @@ impl Merged {
 
 /// Renders the pillar tree of `renderer`, in all environments or in `only` one.
 ///
-/// The renderer's own pillar is that of the command line: templates see it, and it is laid over the result.
+/// The renderer's own pillar is that of the command line: templates see it, and it is laid over the
+/// result.
 pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
     let lists = renderer.option("pillar_merge_lists").is_true();
     Ok(update(&gather(renderer, only)?.data, renderer.pillar(), lists))
 }
 
-/// Lays the map `over` on the map `under`, as the map `options` says that sources of pillar are merged.
+/// Lays the map `over` on the map `under`, as the map `options` says that sources of pillar are
+/// merged.
 pub fn merge(options: &Value, under: &Value, over: &Value) -> Result<(), Error> {
     strategy(options).map(|strategy| strategy.apply(under, over))
 }
 
-/// A copy of `pillar` with the pillar of the command line laid over it. With `lists`, lists are joined.
+/// A copy of `pillar` with the pillar of the command line laid over it. With `lists`, lists are
+/// joined.
 pub fn with_given(pillar: &Value, given: &Value, lists: bool) -> Value {
     update(&deep_copy(pillar), given, lists)
 }
 
 /// What the files of the tree give, without the renderer's own pillar.
 pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> {
-    if let Some(unknown) = only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only)) {
-        return Err(Place::default().refuse(format!("the pillar has no environment '{unknown}': see pillar_roots")));
+    if let Some(unknown) =
+        only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only))
+    {
+        return Err(Place::default()
+            .refuse(format!("the pillar has no environment '{unknown}': see pillar_roots")));
     }
     renderer.distrust_minion();
     let strategy = strategy(&renderer.minion().options)?;
@@ -110,8 +125,8 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
 }
 
 fn strategy(options: &Value) -> Result<Strategy, Error> {
-    let [name, lists] =
-        ["pillar_source_merging_strategy", "pillar_merge_lists"].map(|key| get(options, key).unwrap_or_default());
+    let [name, lists] = ["pillar_source_merging_strategy", "pillar_merge_lists"]
+        .map(|key| get(options, key).unwrap_or_default());
     let strategy = Strategy::named(name.as_str(), lists.is_true());
     strategy.map_err(|cause| Place::default().refuse(cause))
 }
@@ -126,13 +141,15 @@ fn nest(keys: &[String], data: Value) -> Value {
     keys.iter().rfold(data, |inner, key| Map::value([(key.as_str().into(), inner)].into(), true))
 }
 
-/// The variables by which a template decides what a minion may get. An include can come from a grain, with its `defaults`.
+/// The variables by which a template decides what a minion may get. An include can come from a
+/// grain, with its `defaults`.
 const TRUSTED: [&str; 5] = ["grains", "opts", "pillar", "salt", "saltenv"];
 
 struct Files<'a> {
     renderer: &'a Renderer,
     strategy: Strategy,
-    /// By environment and name. Includes render a file once, which also ends includes that go in a circle.
+    /// By environment and name. Includes render a file once, which also ends includes that go in a
+    /// circle.
     rendered: HashMap<(String, String), Merged>,
 }
 
@@ -157,7 +174,12 @@ impl Files<'_> {
         };
         let document = Rc::new(document);
         let environment = wanted.environment.clone();
-        let source = Source { environment, via: Vec::new(), document: Rc::clone(&document), below: Vec::new() };
+        let source = Source {
+            environment,
+            via: Vec::new(),
+            document: Rc::clone(&document),
+            below: Vec::new(),
+        };
         let own = Merged { data: own_data(&document)?, sources: vec![source] };
         self.rendered.insert(name.clone(), own.clone());
         if get(&document.data, "include").is_none() {
@@ -167,20 +189,27 @@ impl Files<'_> {
         let mut data = Merged::empty();
         let place = document.place(&["include"]);
         for include in document.list("include")?.iter().flat_map(items) {
-            let (sls, options) = pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
+            let (sls, options) =
+                pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
             let sls = resolve_include(&document.path, &text(&sls)).unwrap_or_else(|| text(&sls));
-            let include = Wanted { sls, place: place.clone(), ignore_missing: false, ..wanted.clone() };
+            let include =
+                Wanted { sls, place: place.clone(), ignore_missing: false, ..wanted.clone() };
             let given = get(&options, "defaults").unwrap_or_else(|| defaults.clone());
             if let Some(name) = TRUSTED.into_iter().find(|name| get(&given, *name).is_some()) {
-                return Err(
-                    place.refuse(format!("the defaults of an include cannot set '{name}': choose another name"))
-                );
+                return Err(place.refuse(format!(
+                    "the defaults of an include cannot set '{name}': choose another name"
+                )));
             }
             let mut included = self.all(&include, &given)?;
-            if let Some(key) = get(&options, "key").filter(|key| key.is_true() && included.data.is_true()) {
+            if let Some(key) =
+                get(&options, "key").filter(|key| key.is_true() && included.data.is_true())
+            {
                 let keys: Vec<String> = text(&key).split(':').map(str::to_owned).collect();
                 included.data = nest(&keys, included.data);
-                included.sources.iter_mut().for_each(|source| source.below = [&keys[..], &source.below].concat());
+                included
+                    .sources
+                    .iter_mut()
+                    .for_each(|source| source.below = [&keys[..], &source.below].concat());
             }
             data.add(included.reached_from(&place), self.strategy);
         }
@@ -188,8 +217,11 @@ impl Files<'_> {
             return Ok(own);
         }
         let includes_win = self.renderer.option("pillar_includes_override_sls").is_true();
-        let (mut under, over) =
-            if includes_win { (Merged { data: deep_copy(&own.data), ..own }, data) } else { (data, own) };
+        let (mut under, over) = if includes_win {
+            (Merged { data: deep_copy(&own.data), ..own }, data)
+        } else {
+            (data, own)
+        };
         under.add(over, self.strategy);
         self.rendered.insert(name, under.clone());
         Ok(under)

@@ -1,7 +1,7 @@
 //! Top files: which SLS of which environment a minion gets.
 //!
-//! Top files of several environments are merged as by Salt's default strategy: that of `base` may speak for all environments,
-//! another one only for its own, and only if `base` did not.
+//! Top files of several environments are merged as by Salt's default strategy: that of `base` may
+//! speak for all environments, another one only for its own, and only if `base` did not.
 
 use crate::data::{Value, ValueKind, get, items, pairs, text};
 use crate::error::{Error, ErrorKind, Place};
@@ -12,10 +12,12 @@ use indexmap::IndexMap;
 /// The usual name of the top file.
 pub const TOP: &str = "top.sls";
 
-/// The option that lists the environments whose top file of the pillar is not merged with that of `base`.
+/// The option that lists the environments whose top file of the pillar is not merged with that of
+/// `base`.
 pub const UNMERGED_PILLAR_TOPS: &str = "__unmerged_pillar_tops";
 
-/// The option by which `pillarenv` only picks among what the minion gets without it. Unset, it picks the top file, as in Salt.
+/// The option by which `pillarenv` only picks among what the minion gets without it. Unset, it
+/// picks the top file, as in Salt.
 pub const PILLARENV_NARROWS: &str = "__pillarenv_narrows";
 
 /// An SLS, or a pattern of them, that is asked for.
@@ -36,9 +38,11 @@ pub struct Wanted {
 /// The targets of one environment, each with its entries.
 type Targets = IndexMap<String, (Place, Vec<Value>)>;
 
-/// What the top files at `path` give to the renderer's minion, in all environments or in `only` one.
+/// What the top files at `path` give to the renderer's minion, in all environments or in `only`
+/// one.
 pub fn select(renderer: &Renderer, path: &str, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
-    let environments = only.map_or_else(|| renderer.tree().environments(), |only| vec![only.into()]);
+    let environments =
+        only.map_or_else(|| renderer.tree().environments(), |only| vec![only.into()]);
     let merged = merge_tops(environments, only.is_none(), |home| documents(renderer, home, path))?;
     match_targets(renderer, merged)
 }
@@ -57,7 +61,8 @@ pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<V
     let unmerged = items(&renderer.option(UNMERGED_PILLAR_TOPS));
     let is_merged = |name: &str| !unmerged.contains(&name.into());
     let mut environments = renderer.tree().environments();
-    environments.retain(|name| is_merged(name) && only.is_none_or(|only| name == only || name == BASE));
+    environments
+        .retain(|name| is_merged(name) && only.is_none_or(|only| name == only || name == BASE));
     let mut merged = merge_tops(environments, true, checked_documents)?;
 
     if let Some(only) = only {
@@ -65,15 +70,17 @@ pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<V
         // An empty pillar would pass for all that the environment has for this minion.
         if merged.is_empty() && !is_merged(only) {
             return Err(Place::default().refuse(format!(
-                "the top.sls of base does not name the environment '{only}', so only a job of an admin can choose it: \
-                 name it there, or see pillar_trust_pillarenv"
+                "the top.sls of base does not name the environment '{only}', \
+                 so only a job of an admin can choose it: name it there, \
+                 or see pillar_trust_pillarenv"
             )));
         }
     }
     match_targets(renderer, merged)
 }
 
-/// Merges the top files of `environments` into the targets of each environment. That of `base` speaks for others if `base_rules`.
+/// Merges the top files of `environments` into the targets of each environment. That of `base`
+/// speaks for others if `base_rules`.
 fn merge_tops(
     mut environments: Vec<String>,
     base_rules: bool,
@@ -88,15 +95,22 @@ fn merge_tops(
         for document in documents_of(&home)? {
             for (environment, targets) in document.entries()? {
                 let environment = text(&environment);
-                if environment == "include" || (environment != home && (home != BASE || !base_rules)) {
+                if environment == "include"
+                    || (environment != home && (home != BASE || !base_rules))
+                {
                     continue;
                 }
                 if targets.kind() != ValueKind::Map {
-                    return Err(document.place(&[&environment]).refuse("an environment has to be a map of targets"));
+                    return Err(document
+                        .place(&[&environment])
+                        .refuse("an environment has to be a map of targets"));
                 }
                 for (target, entries) in pairs(&targets) {
                     let place = document.place(&[&environment, &text(&target)]);
-                    merged.entry(environment.clone()).or_default().insert(text(&target), (place, items(&entries)));
+                    merged
+                        .entry(environment.clone())
+                        .or_default()
+                        .insert(text(&target), (place, items(&entries)));
                 }
             }
         }
@@ -105,12 +119,16 @@ fn merge_tops(
 }
 
 /// Returns the entries of the targets that mean the renderer's minion.
-fn match_targets(renderer: &Renderer, merged: IndexMap<String, Targets>) -> Result<Vec<Wanted>, Error> {
+fn match_targets(
+    renderer: &Renderer,
+    merged: IndexMap<String, Targets>,
+) -> Result<Vec<Wanted>, Error> {
     let mut wanted = Vec::new();
     for (environment, targets) in merged {
         for (target, (place, entries)) in targets {
             let order = option(&entries, "order").and_then(|order| order.as_i64()).unwrap_or(0);
-            let model = Wanted { environment: environment.clone(), place, order, ..Wanted::default() };
+            let model =
+                Wanted { environment: environment.clone(), place, order, ..Wanted::default() };
             wanted.extend(matching(renderer, &target, &entries, &model)?);
         }
     }
@@ -118,8 +136,15 @@ fn match_targets(renderer: &Renderer, merged: IndexMap<String, Targets>) -> Resu
 }
 
 /// The top file of one environment, and what it includes.
-pub(crate) fn documents(renderer: &Renderer, environment: &str, path: &str) -> Result<Vec<Document>, Error> {
-    let source = renderer.tree().text(environment, path).map_err(|error| Place::default().refuse(error.to_string()))?;
+pub(crate) fn documents(
+    renderer: &Renderer,
+    environment: &str,
+    path: &str,
+) -> Result<Vec<Document>, Error> {
+    let source = renderer
+        .tree()
+        .text(environment, path)
+        .map_err(|error| Place::default().refuse(error.to_string()))?;
     let Some(source) = source else { return Ok(Vec::new()) };
     let top = renderer.document(environment, "", path, &source, &Value::UNDEFINED)?;
     let includes = get(&top.data, "include");
@@ -137,7 +162,12 @@ pub(crate) fn option(entries: &[Value], name: &str) -> Option<Value> {
     entries.iter().find_map(|entry| get(entry, name))
 }
 
-fn matching(renderer: &Renderer, target: &str, entries: &[Value], model: &Wanted) -> Result<Vec<Wanted>, Error> {
+fn matching(
+    renderer: &Renderer,
+    target: &str,
+    entries: &[Value],
+    model: &Wanted,
+) -> Result<Vec<Wanted>, Error> {
     let kind = option(entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
     let matches = renderer.matcher().matches(&kind, target, ":").map_err(|cause| {
         let message = format!("the target '{target}' is wrong: {cause}");
@@ -149,7 +179,11 @@ fn matching(renderer: &Renderer, target: &str, entries: &[Value], model: &Wanted
     let ignore_missing = option(entries, "ignore_missing").is_some_and(|ignore| ignore.is_true());
     let mut wanted = Vec::new();
     for entry in entries {
-        wanted.extend(entry.as_str().map(|sls| Wanted { sls: sls.into(), ignore_missing, ..model.clone() }));
+        wanted.extend(entry.as_str().map(|sls| Wanted {
+            sls: sls.into(),
+            ignore_missing,
+            ..model.clone()
+        }));
         for (key, value) in pairs(entry) {
             if key.as_str() == Some("subfilter") {
                 for (target, entries) in pairs(&value) {

@@ -12,7 +12,8 @@ impl Core {
         if planted::is(Planted::MineByWallClock) {
             self.mine.count_from(self.io.clock.wall_unix_micros());
         }
-        // An asker that was ended meanwhile does not wait for its answer: failing to send one is no error.
+        // An asker that was ended meanwhile does not wait for its answer: failing to send one is no
+        // error.
         match ask {
             Ask::Report(values, waiter) => self.mine.report(values, Some(waiter)),
             Ask::ReportChanged(mut values) => {
@@ -24,11 +25,15 @@ impl Core {
                 }
             }
             Ask::MineNames(reply) => drop(reply.send(self.mine.names())),
-            Ask::Master(call, reply) => self.calls.relayed.handle_call(call, reply, self.io.clock.monotonic()),
+            Ask::Master(call, reply) => {
+                self.calls.relayed.handle_call(call, reply, self.io.clock.monotonic())
+            }
             Ask::Context(reply) => drop(reply.send(self.context())),
             Ask::Refusals(reply) => {
                 let counts = self.refusals.counts().chain(self.frames_refused.rows());
-                drop(reply.send(counts.map(|(reason, count)| (reason.to_owned(), count.into())).collect()));
+                drop(reply.send(
+                    counts.map(|(reason, count)| (reason.to_owned(), count.into())).collect(),
+                ));
             }
             Ask::Pulse(reply) => drop(reply.send(())),
             Ask::Running(reply) => drop(reply.send(self.running_works())),
@@ -40,14 +45,19 @@ impl Core {
 
     fn running_works(&self) -> Vec<Work> {
         let known = self.running.iter();
-        known.filter_map(|(jid, running)| self.executor.started(*jid).or_else(|| running.work.clone())).collect()
+        known
+            .filter_map(|(jid, running)| {
+                self.executor.started(*jid).or_else(|| running.work.clone())
+            })
+            .collect()
     }
 
     fn kill(&mut self, jid: JobId) -> Result<Option<u32>, String> {
         self.calls.abandon_claim(jid);
 
         let Some(running) = self.running.get(&jid) else { return Ok(None) };
-        let pid = self.executor.started(jid).or_else(|| running.work.clone()).map_or(0, |work| work.pid);
+        let pid =
+            self.executor.started(jid).or_else(|| running.work.clone()).map_or(0, |work| work.pid);
         if let Some(token) = &running.token {
             token.cancel();
             return Ok(Some(pid));

@@ -1,7 +1,8 @@
 //! Calls to the master: what is asked next, what is on its way, and what an answer means.
 //!
-//! **Invariants.** A call's payload is queued again if the call gets no answer, is refused for now, or loses its session; every call is
-//! idempotent. After a refusal the minion backs off, longer each time, with full jitter.
+//! **Invariants.** A call's payload is queued again if the call gets no answer, is refused for now,
+//! or loses its session; every call is idempotent. After a refusal the minion backs off, longer
+//! each time, with full jitter.
 
 use super::core::Core;
 use super::relay::{Relayed, Waiting};
@@ -9,32 +10,37 @@ use crate::attach::jittered;
 use crate::credit::{Credit, InFlight};
 use crate::delivery::{Flight, Loaded};
 use saltern_states::masters::READS_MAX;
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::cast;
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::batch::SlotVerdict;
-use saltern_wire::session::{Answer, Call, KeyStatus, CallError, ToMaster};
+use saltern_wire::session::{Answer, Call, CallError, KeyStatus, ToMaster};
 use saltern_wire::{JobId, fault_point};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long an answer is waited for: several elections. The time starts again whenever a slow, long message advances.
+/// How long an answer is waited for: several elections. The time starts again whenever a slow, long
+/// message advances.
 const CALL_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Return calls on their way at one time: one is being committed while others travel. More would only wait at the master.
+/// Return calls on their way at one time: one is being committed while others travel. More would
+/// only wait at the master.
 const RETURN_CALLS_MAX: usize = 4;
 
-/// Calls of functions on their way at one time, besides reads of files. Their answers fill half of the master's send queue.
+/// Calls of functions on their way at one time, besides reads of files. Their answers fill half of
+/// the master's send queue.
 const RELAYED_CALLS_MAX: usize = 4;
 
 /// Jobs in one call of acceptance.
 const ACCEPT_JOBS_MAX: usize = 1_000;
 
-/// Claims of slots in flight at one time. Each answer carries a job, so this bounds what a master queues for the session.
+/// Claims of slots in flight at one time. Each answer carries a job, so this bounds what a master
+/// queues for the session.
 const CLAIM_CALLS_MAX: usize = 4;
 
-/// Pause before a slot is claimed again after an answer that the minion could not act on. Each claim costs a log entry.
+/// Pause before a slot is claimed again after an answer that the minion could not act on. Each
+/// claim costs a log entry.
 const CLAIM_AGAIN: Duration = Duration::from_secs(2);
 
 /// Longest wait after a refusal.
@@ -43,11 +49,12 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// First wait after a refusal; it doubles.
 const WAIT_FIRST: Duration = Duration::from_millis(100);
 
-/// How long a master may go without taking one call, refusing or ignoring all, before another is tried: several elections.
-/// Minions spread over half as long again.
+/// How long a master may go without taking one call, refusing or ignoring all, before another is
+/// tried: several elections. Minions spread over half as long again.
 const REFUSED_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Refusals in a row that say something about a master. A call that was not answered at all counts as so many.
+/// Refusals in a row that say something about a master. A call that was not answered at all counts
+/// as so many.
 const REFUSALS_MIN: u32 = 3;
 
 /// What a call is about.
@@ -86,19 +93,30 @@ impl Calls {
         let calls = self.on_the_way.values().map(|call| call.expires).min();
         let wait = (self.not_before > now).then_some(self.not_before);
         let claims = (self.claims_not_before > now).then_some(self.claims_not_before);
-        let refused = self.refused.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
-        calls.into_iter().chain(self.relayed.deadline()).chain(wait).chain(claims).chain(refused).min()
+        let refused =
+            self.refused.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
+        calls
+            .into_iter()
+            .chain(self.relayed.deadline())
+            .chain(wait)
+            .chain(claims)
+            .chain(refused)
+            .min()
     }
 
-    /// Ignores the answer to the claim of `jid` that is in flight, if there is one. The slot is then claimed again.
+    /// Ignores the answer to the claim of `jid` that is in flight, if there is one. The slot is
+    /// then claimed again.
     ///
-    /// A kill comes through the fan-out and can overtake a confirmation on the session, which would start the job after the kill
-    /// found nothing to stop. The answer to a new claim knows of the kill.
+    /// A kill comes through the fan-out and can overtake a confirmation on the session, which would
+    /// start the job after the kill found nothing to stop. The answer to a new claim knows of the
+    /// kill.
     pub(super) fn abandon_claim(&mut self, jid: JobId) {
-        self.on_the_way.retain(|_, call| !matches!(call.purpose, Purpose::Claim(claimed) if claimed == jid));
+        self.on_the_way
+            .retain(|_, call| !matches!(call.purpose, Purpose::Claim(claimed) if claimed == jid));
     }
 
-    /// Restarts the time of every call: the call or its answer may be the long message that is advancing, or wait behind it.
+    /// Restarts the time of every call: the call or its answer may be the long message that is
+    /// advancing, or wait behind it.
     pub(super) fn handle_congestion(&mut self, now: Duration) {
         for call in self.on_the_way.values_mut() {
             call.expires = now + CALL_DEADLINE;
@@ -111,10 +129,14 @@ impl Calls {
 
     /// Takes the oldest call of a function for which there is room.
     fn next_relayed(&mut self) -> Option<Relayed> {
-        let reads = self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if relayed.is_read()));
-        let others = self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if !relayed.is_read()));
+        let reads =
+            self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if relayed.is_read()));
+        let others =
+            self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if !relayed.is_read()));
 
-        self.relayed.next_call(|relayed| if relayed.is_read() { reads < READS_MAX } else { others < RELAYED_CALLS_MAX })
+        self.relayed.next_call(|relayed| {
+            if relayed.is_read() { reads < READS_MAX } else { others < RELAYED_CALLS_MAX }
+        })
     }
 
     fn has(&self, of: impl Fn(&Purpose) -> bool) -> usize {
@@ -125,15 +147,18 @@ impl Calls {
 impl Core {
     /// The calls that may go now. Call it only while attached to a master that is obeyed.
     ///
-    /// Large returns and the calls of functions wait until the minion has `subscribed` to that master's fan-out. On a slow link
-    /// they would fill the queue and make the handshake of the subscription time out.
+    /// Large returns and the calls of functions wait until the minion has `subscribed` to that
+    /// master's fan-out. On a slow link they would fill the queue and make the handshake of the
+    /// subscription time out.
     pub(super) fn next_calls(&mut self, subscribed: bool, now: Duration) -> Vec<ToMaster> {
         let mut messages = Vec::new();
         let Some(KeyStatus::Accepted { ordinal }) = self.standing else { return messages };
         if now < self.calls.not_before {
             return messages;
         }
-        if !self.to_accept.is_empty() && self.calls.has(|purpose| matches!(purpose, Purpose::Accept(_))) == 0 {
+        if !self.to_accept.is_empty()
+            && self.calls.has(|purpose| matches!(purpose, Purpose::Accept(_))) == 0
+        {
             let jids: Vec<JobId> = self.to_accept.iter().copied().take(ACCEPT_JOBS_MAX).collect();
             messages.push(self.call(Call::Accept(jids.clone()), Purpose::Accept(jids), now));
         }
@@ -162,8 +187,9 @@ impl Core {
         }
 
         let in_flight = self.calls.has(|purpose| matches!(purpose, Purpose::Claim(_)));
-        let is_unasked =
-            |jid: &JobId| self.calls.has(|purpose| matches!(purpose, Purpose::Claim(asked) if asked == jid)) == 0;
+        let is_unasked = |jid: &JobId| {
+            self.calls.has(|purpose| matches!(purpose, Purpose::Claim(asked) if asked == jid)) == 0
+        };
         let unasked = self.to_claim.iter().copied().filter(is_unasked);
         let jids: Vec<JobId> = unasked.take(CLAIM_CALLS_MAX.saturating_sub(in_flight)).collect();
 
@@ -210,7 +236,9 @@ impl Core {
             let Some((parts, flight)) = delivery.next_call(self.calls.credit.room(), load) else {
                 if subscribed && self.delivery.is_short() {
                     let bytes = self.waiting_bytes();
-                    messages.extend(self.calls.credit.want(bytes).map(|bytes| ToMaster::Want { bytes }));
+                    messages.extend(
+                        self.calls.credit.want(bytes).map(|bytes| ToMaster::Want { bytes }),
+                    );
                 }
                 return;
             };
@@ -226,7 +254,11 @@ impl Core {
         let parts = self.delivery.len() as u64 + bytes / RETURN_PART_BYTES_MAX as u64;
         let under_way = self.calls.on_the_way.values().filter_map(|call| match &call.purpose {
             Purpose::Return(flight, _) => Some(flight.bytes as u64),
-            Purpose::Accept(_) | Purpose::Claim(_) | Purpose::Facts(_) | Purpose::Mine(_) | Purpose::Relayed(_) => None,
+            Purpose::Accept(_)
+            | Purpose::Claim(_)
+            | Purpose::Facts(_)
+            | Purpose::Mine(_)
+            | Purpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(under_way.sum())
     }
@@ -250,15 +282,18 @@ impl Core {
 
     /// The session ended: nothing on its way has an answer any more.
     pub(super) fn handle_session_over(&mut self) {
-        // Newest first, because each goes to the front of its queue: the parts of a file keep their order.
+        // Newest first, because each goes to the front of its queue: the parts of a file keep their
+        // order.
         for call in std::mem::take(&mut self.calls.on_the_way).into_values().rev() {
             self.handle_unanswered(call.purpose);
         }
-        (self.calls.not_before, self.calls.refusals, self.calls.refused) = (Duration::ZERO, 0, None);
+        (self.calls.not_before, self.calls.refusals, self.calls.refused) =
+            (Duration::ZERO, 0, None);
         self.calls.credit = Credit::default();
     }
 
-    /// For how long the master has taken no call, once that is too long. Asked again after another while.
+    /// For how long the master has taken no call, once that is too long. Asked again after another
+    /// while.
     pub(super) fn poll_refused(&mut self, now: Duration) -> Option<Duration> {
         let (since, until) = self.calls.refused?;
         if now < until || self.calls.refusals < REFUSALS_MIN {
@@ -304,12 +339,14 @@ impl Core {
         }
     }
 
-    /// No calls for a while: what the master asked for, or a jittered time that grows with each refusal in a row.
+    /// No calls for a while: what the master asked for, or a jittered time that grows with each
+    /// refusal in a row.
     fn wait(&mut self, now: Duration, asked: Option<Duration>) {
         self.calls.refusals = self.calls.refusals.saturating_add(1);
         if self.calls.refused.is_none() {
             let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
-            self.calls.refused = Some((now, now + REFUSED_PATIENCE + jittered(REFUSED_PATIENCE / 2, random)));
+            self.calls.refused =
+                Some((now, now + REFUSED_PATIENCE + jittered(REFUSED_PATIENCE / 2, random)));
         }
         let most = WAIT_FIRST.saturating_mul(1 << self.calls.refusals.min(10)).min(WAIT_MAX);
         let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
@@ -319,9 +356,16 @@ impl Core {
     }
 
     /// The master answered a call.
-    pub(super) fn handle_reply(&mut self, sequence: u64, result: Result<Answer, CallError>, now: Duration) {
+    pub(super) fn handle_reply(
+        &mut self,
+        sequence: u64,
+        result: Result<Answer, CallError>,
+        now: Duration,
+    ) {
         // An answer that came after its deadline: what it was about was asked again.
-        let Some(OnTheWay { purpose, .. }) = self.calls.on_the_way.remove(&sequence) else { return };
+        let Some(OnTheWay { purpose, .. }) = self.calls.on_the_way.remove(&sequence) else {
+            return;
+        };
         match result {
             Ok(answer) => {
                 (self.calls.refusals, self.calls.refused) = (0, None);
@@ -378,7 +422,8 @@ impl Core {
                 tracing::warn!(reason, "the master refused the report of accepted jobs");
                 self.to_accept.retain(|jid| !jids.contains(jid));
             }
-            // An earlier claim may have been committed, so the minion cannot give up without a verdict.
+            // An earlier claim may have been committed, so the minion cannot give up without a
+            // verdict.
             Purpose::Claim(jid) => {
                 tracing::warn!(%jid, reason, "the master refused the claim of a slot");
                 self.delay_claims();

@@ -1,10 +1,13 @@
-//! One attached master: both halves of the session and the subscription to its fan-out, as one stream of events.
+//! One attached master: both halves of the session and the subscription to its fan-out, as one
+//! stream of events.
 //!
-//! A session's sending half is not cancel safe, so a task of its own owns it, fed through a bounded queue. A master that
-//! does not drain the queue is as good as gone. Dropping the connection ends the task and closes everything.
+//! A session's sending half is not cancel safe, so a task of its own owns it, fed through a bounded
+//! queue. A master that does not drain the queue is as good as gone. Dropping the connection ends
+//! the task and closes everything.
 //!
-//! If the subscription cannot be opened, the connection reports that to the master, which then sends jobs and keepalives through
-//! the session. The connection keeps trying to subscribe, so the rest of the agent sees the same events in both cases.
+//! If the subscription cannot be opened, the connection reports that to the master, which then
+//! sends jobs and keepalives through the session. The connection keeps trying to subscribe, so the
+//! rest of the agent sees the same events in both cases.
 
 use super::subscription::Subscription;
 use crate::attach::{Patience, Vitals};
@@ -24,13 +27,15 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-/// Messages that wait to be sent: calls in flight are bounded far below it, so a full queue means that nothing drains it.
+/// Messages that wait to be sent: calls in flight are bounded far below it, so a full queue means
+/// that nothing drains it.
 const OUTGOING_MAX: usize = 256;
 
 /// Messages held back until the master has shown that it is in the master list.
 const HELD_MAX: usize = OFFERS_HELD_MAX + 64;
 
-/// With so many messages held back, further offers are dropped: a master offers a job again until the minion accepts it.
+/// With so many messages held back, further offers are dropped: a master offers a job again until
+/// the minion accepts it.
 const OFFERS_HELD_MAX: usize = 128;
 
 /// What happens on a connection.
@@ -134,7 +139,8 @@ impl Connection {
 
     /// Tells the master what the agent says of itself, if that has changed.
     pub(super) fn report(&mut self, report: &AgentReport) {
-        let report = AgentReport { fanout_error: self.fanout_error().map(str::to_owned), ..report.clone() };
+        let report =
+            AgentReport { fanout_error: self.fanout_error().map(str::to_owned), ..report.clone() };
         if self.reported != report && self.send(ToMaster::Report(report.clone())) {
             self.reported = report;
         }
@@ -155,7 +161,8 @@ impl Connection {
         self.subscription.as_ref()?.error()
     }
 
-    /// Asks the master for delivery through the session, and schedules the next attempt to subscribe.
+    /// Asks the master for delivery through the session, and schedules the next attempt to
+    /// subscribe.
     fn handle_subscribe_error(&mut self, error: &TransportError) {
         self.fanout = FanoutState::None;
         let Some(subscription) = &mut self.subscription else { return };
@@ -164,11 +171,13 @@ impl Connection {
         subscription.handle_failure(error, newest_key);
         self.fanout = FanoutState::Opening(subscription.attempt());
 
-        // The agent reports only on its primary session, and this one may still be about to take over.
+        // The agent reports only on its primary session, and this one may still be about to take
+        // over.
         self.report(&self.reported.clone());
     }
 
-    /// Turns a message of the session into an event. A keepalive in the session takes the place of one on the fan-out.
+    /// Turns a message of the session into an event. A keepalive in the session takes the place of
+    /// one on the fan-out.
     fn event_of(&mut self, message: ToMinion) -> Event {
         match message {
             ToMinion::Keepalive(keepalive) if self.fanout_error().is_some() => {
@@ -259,7 +268,8 @@ impl Connection {
     }
 }
 
-/// The task that owns a session's sending half. Ends when the connection is dropped or the session broke.
+/// The task that owns a session's sending half. Ends when the connection is dropped or the session
+/// broke.
 async fn write(
     mut sender: SessionSender,
     mut queue: mpsc::Receiver<ToMaster>,
@@ -271,7 +281,8 @@ async fn write(
             match sender.send(&message).await {
                 Ok(()) => {}
                 Err(error @ saltern_pubsub::channel::SessionError::Large { .. }) => {
-                    // Nothing was sent and the session goes on; the call in it runs into its deadline.
+                    // Nothing was sent and the session goes on; the call in it runs into its
+                    // deadline.
                     tracing::error!(%error, "a message was not sent");
                 }
                 Err(error) => return Some(error.to_string()),

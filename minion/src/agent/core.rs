@@ -1,7 +1,8 @@
 //! The agent's state, which one loop owns, and how it carries out what the rules decide.
 //!
-//! Nothing here waits: what takes time becomes a future in [`Core::work`] or a call on its way, and comes back through the
-//! loop. Disk calls block for the time of an fsync; a minion journals a handful of jobs a second.
+//! Nothing here waits: what takes time becomes a future in [`Core::work`] or a call on its way, and
+//! comes back through the loop. Disk calls block for the time of an fsync; a minion journals a
+//! handful of jobs a second.
 
 use super::calls::Calls;
 use super::facts::Facts;
@@ -12,8 +13,8 @@ use super::{StartError, inside};
 use crate::attach::{Candidates, Home, NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Patience, jittered};
 use crate::config::Config;
 use crate::delivery::{Delivery, Source};
-use crate::executor::{Executor, Work, killed};
 use crate::dir::Directory;
+use crate::executor::{Executor, Work, killed};
 use crate::freshness::Freshness;
 use crate::journal::{Health, Journal};
 use crate::ledger::Known;
@@ -43,10 +44,12 @@ use tokio_util::sync::CancellationToken;
 /// The file in the data directory that records which masters answered at which address.
 const ROUTES_FILE: &str = "routes";
 
-/// How often jobs are looked after whose supervisors an earlier agent started: nothing tells of their end.
+/// How often jobs are looked after whose supervisors an earlier agent started: nothing tells of
+/// their end.
 const ADOPTED_POLL: Duration = Duration::from_millis(250);
 
-/// Shortest time between two checks of the data directory while no job comes. The loop is not woken for them.
+/// Shortest time between two checks of the data directory while no job comes. The loop is not woken
+/// for them.
 const CHECK_DIR_EVERY: Duration = Duration::from_secs(5);
 
 /// How often the masters hear how far a run has come. A shorter run tells nothing.
@@ -55,7 +58,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The part of its ping interval by which a minion's own may be shorter.
 const PING_SPREAD: u32 = 4;
 
-/// Bytes of outcomes of pure functions that may wait in memory. Beyond it pure jobs are refused until some are committed.
+/// Bytes of outcomes of pure functions that may wait in memory. Beyond it pure jobs are refused
+/// until some are committed.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// What a future of [`Core::work`] came to.
@@ -131,7 +135,11 @@ pub(super) struct Inlets {
 
 impl Core {
     /// Opens everything in the data directory, and settles what an earlier life left open.
-    pub(super) fn open(config: Config, io: Io, executor: Arc<dyn Executor>) -> Result<(Self, Inlets), StartError> {
+    pub(super) fn open(
+        config: Config,
+        io: Io,
+        executor: Arc<dyn Executor>,
+    ) -> Result<(Self, Inlets), StartError> {
         let pinned = config.ca_fingerprint.ok_or(StartError::NoPin)?;
         if config.masters.is_empty() {
             return Err(StartError::NoMaster);
@@ -150,7 +158,9 @@ impl Core {
         let mut rules = Rules::new(trust, ledger);
         rules.salt = config.states.salt.clone();
         if health == Health::Damaged || (health == Health::New && !just_born) {
-            tracing::error!("the journal is damaged or gone; jobs opened before the next keepalive are not run");
+            tracing::error!(
+                "the journal is damaged or gone; jobs opened before the next keepalive are not run"
+            );
             born = dir.be_born(Some(born), io.clock.as_ref(), io.entropy.as_ref())?;
             let entries = rules.handle_journal_lost();
             journal.append(&entries, rules.ledger())?;
@@ -160,7 +170,9 @@ impl Core {
         candidates.handle_master_list(rules.trust.masters());
         match dir.record(ROUTES_FILE).map(Option::unwrap_or_default) {
             Ok(routes) => candidates.restore_routes(routes),
-            Err(error) => tracing::warn!(%error, "the saved addresses of masters are not used; they are learned again"),
+            Err(error) => {
+                tracing::warn!(%error, "the saved addresses of masters are not used; they are learned again")
+            }
         }
         let (asks, asks_inlet) = mpsc::channel(64);
         let (ended, ended_inlet) = mpsc::unbounded_channel();
@@ -169,11 +181,19 @@ impl Core {
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
             mine: MineValues::open(dir.clone(), born.incarnation)?,
-            facts: Facts::open(dir.clone(), config.id.clone(), config.grains.clone(), executor.facts())?,
+            facts: Facts::open(
+                dir.clone(),
+                config.id.clone(),
+                config.grains.clone(),
+                executor.facts(),
+            )?,
             loop_handle: LoopHandle { asks, executor: executor.clone(), mine_functions },
             mine_due: (!config.mine_functions.is_empty()).then_some(now),
             incarnation: born.incarnation,
-            report: AgentReport { number: u64::from_be_bytes(draw(io.entropy.as_ref())), ..AgentReport::default() },
+            report: AgentReport {
+                number: u64::from_be_bytes(draw(io.entropy.as_ref())),
+                ..AgentReport::default()
+            },
             freshness: Freshness::default(),
             delivery: Delivery::default(),
             settling: Settling::default(),
@@ -219,11 +239,17 @@ impl Core {
             if self.delivery.contains(jid) {
                 continue;
             }
-            let running = Running { work: self.executor.started(jid), adopted: true, ..Running::default() };
+            let running =
+                Running { work: self.executor.started(jid), adopted: true, ..Running::default() };
             self.running.insert(jid, running);
             self.look_after(jid);
         }
-        self.to_claim = self.rules.ledger().claimed_jobs().filter(|jid| !self.delivery.contains(*jid)).collect();
+        self.to_claim = self
+            .rules
+            .ledger()
+            .claimed_jobs()
+            .filter(|jid| !self.delivery.contains(*jid))
+            .collect();
         Ok(())
     }
 
@@ -244,7 +270,8 @@ impl Core {
         let interval = self.config.ping_interval;
         Patience {
             no_quorum: NO_QUORUM_PATIENCE + jittered(NO_QUORUM_SPREAD, random),
-            // All minions of a master hear its keepalives at one moment, and are not to ping it at one as well.
+            // All minions of a master hear its keepalives at one moment, and are not to ping it at
+            // one as well.
             ping_interval: interval - jittered(interval / PING_SPREAD, random.rotate_left(32)),
             ping_timeout: self.config.ping_timeout,
             keepalive_silence_max: self.config.keepalive_silence_max,
@@ -269,9 +296,15 @@ impl Core {
             ))
         } else if age >= config.outbox_age_max {
             let days = age.as_secs() / 86_400;
-            Some(format!("a result has waited for {days} days to be committed, longer than outbox_age_seconds_max"))
+            Some(format!(
+                "a result has waited for {days} days to be committed, \
+                 longer than outbox_age_seconds_max"
+            ))
         } else if running >= config.jobs_running_max {
-            Some(format!("{running} jobs run here already, jobs_running_max is {}", config.jobs_running_max))
+            Some(format!(
+                "{running} jobs run here already, jobs_running_max is {}",
+                config.jobs_running_max
+            ))
         } else {
             None
         };
@@ -291,7 +324,8 @@ impl Core {
         trouble
     }
 
-    /// Carries out decisions, in order. What stands behind a journal entry that did not reach the disk is not done.
+    /// Carries out decisions, in order. What stands behind a journal entry that did not reach the
+    /// disk is not done.
     pub(super) fn perform(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
@@ -371,7 +405,8 @@ impl Core {
         let call = work.invocation();
         let function = call.function.clone();
         let future = inside::carry_out(self.loop_handle.clone(), self.context(), call);
-        let running = Running { work: Some(work), token: Some(token.clone()), ..Running::default() };
+        let running =
+            Running { work: Some(work), token: Some(token.clone()), ..Running::default() };
         self.running.insert(jid, running);
         self.work.push(
             async move {
@@ -406,7 +441,13 @@ impl Core {
     fn answer_from_memory(&mut self, jid: JobId, outcome: &Outcome) {
         let parts = ReturnPart::split(jid, outcome).or_else(|error| {
             let value = saltern_wire::Value::String(error.to_string());
-            let small = Outcome { kind: OutcomeKind::Finished, success: false, retcode: 1, value, duration_ms: 0 };
+            let small = Outcome {
+                kind: OutcomeKind::Finished,
+                success: false,
+                retcode: 1,
+                value,
+                duration_ms: 0,
+            };
             ReturnPart::split(jid, &small)
         });
         self.delivery.add(jid, Source::Memory(Arc::new(parts.unwrap_or_default())));
@@ -439,7 +480,8 @@ impl Core {
             }
         }
         if self.next_progress.is_some_and(|due| now >= due) {
-            let progress = self.state_runs().find_map(|jid| Some((jid, self.executor.progress(jid)?)));
+            let progress =
+                self.state_runs().find_map(|jid| Some((jid, self.executor.progress(jid)?)));
             (self.report.progress, self.next_progress) = (progress, None);
         }
         if self.next_progress.is_none() && self.state_runs().next().is_some() {

@@ -25,8 +25,9 @@ pub(super) struct Facts {
     current: Arc<Map>,
     digest: [u8; 32],
     reported: ReportedFacts,
-    /// Whether the truth said so in this life of the agent, and in this generation of the cluster. A truth that was
-    /// restored from a backup may have older grains than it once said it had; telling it again costs it a comparison.
+    /// Whether the truth said so in this life of the agent, and in this generation of the cluster.
+    /// A truth that was restored from a backup may have older grains than it once said it had;
+    /// telling it again costs it a comparison.
     confirmed: bool,
     in_flight: bool,
     /// Grains that the master will never take: not sent again.
@@ -35,7 +36,12 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    pub(super) fn open(dir: Directory, id: MinionId, configured: Map, host: Map) -> Result<Self, DirectoryError> {
+    pub(super) fn open(
+        dir: Directory,
+        id: MinionId,
+        configured: Map,
+        host: Map,
+    ) -> Result<Self, DirectoryError> {
         let set = dir.grains()?;
         let reported = dir.reported_facts()?;
         let current = Arc::new(grains::merged(&id, &host, &configured, &set));
@@ -127,7 +133,10 @@ impl Facts {
         }
         let len = facts_len(&self.current);
         if len > FACTS_BYTES_MAX {
-            self.handle_invalid(self.digest, &format!("they have {len} bytes, the limit is {FACTS_BYTES_MAX}"));
+            self.handle_invalid(
+                self.digest,
+                &format!("they have {len} bytes, the limit is {FACTS_BYTES_MAX}"),
+            );
             return None;
         }
         self.in_flight = true;

@@ -49,7 +49,11 @@ impl Core {
         ToMaster::Attach(Attach {
             version: env!("CARGO_PKG_VERSION").into(),
             incarnation: self.incarnation,
-            master_list: self.rules.trust.master_list().map(|master_list| (master_list.generation, master_list.version)),
+            master_list: self
+                .rules
+                .trust
+                .master_list()
+                .map(|master_list| (master_list.generation, master_list.version)),
             facts_digest: self.facts.reported_digest(),
             credit: true,
             role,
@@ -71,7 +75,8 @@ impl Core {
         }
     }
 
-    /// Asks which master list is the newest, if that is not known; `begins`: the session has just come to be.
+    /// Asks which master list is the newest, if that is not known; `begins`: the session has just
+    /// come to be.
     pub(super) fn ask_newest(&mut self, begins: bool, now: Duration) -> Option<ToMaster> {
         let entropy = self.io.entropy.as_ref();
         let nonce = self.freshness.question(begins, now, || draw(entropy))?;
@@ -80,7 +85,11 @@ impl Core {
 
     /// Whether the master list that this minion holds is known to be the newest.
     pub(super) fn holds_newest(&self, now: Duration) -> bool {
-        let held = self.rules.trust.master_list().map(|master_list| (master_list.generation, master_list.version));
+        let held = self
+            .rules
+            .trust
+            .master_list()
+            .map(|master_list| (master_list.generation, master_list.version));
         held.is_some_and(|held| self.freshness.is_newest(held, now))
     }
 
@@ -89,12 +98,19 @@ impl Core {
         match self.rules.trust.place(&connection.certificate) {
             Place::Absent => "it is not in the master list and brought no newer one".into(),
             Place::FirstContact => "it brought no master list".into(),
-            Place::Listed => "it brought no proof from a majority that its master list is the newest".into(),
+            Place::Listed => {
+                "it brought no proof from a majority that its master list is the newest".into()
+            }
         }
     }
 
     /// Takes in a message of the session.
-    pub(super) fn handle_message(&mut self, connection: &mut Connection, message: ToMinion, now: Duration) -> Fate {
+    pub(super) fn handle_message(
+        &mut self,
+        connection: &mut Connection,
+        message: ToMinion,
+        now: Duration,
+    ) -> Fate {
         connection.vitals.handle_heard(now);
         match message {
             ToMinion::MasterList(signed) => self.handle_master_list(connection, &signed, now),
@@ -107,7 +123,11 @@ impl Core {
             },
             ToMinion::Pong { sequence, quorum } => {
                 if let Some(round_trip) = connection.vitals.handle_pong(sequence, quorum, now) {
-                    self.candidates.handle_round_trip(connection.certificate.master, round_trip, now);
+                    self.candidates.handle_round_trip(
+                        connection.certificate.master,
+                        round_trip,
+                        now,
+                    );
                 }
                 Fate::Stay
             }
@@ -116,16 +136,24 @@ impl Core {
                 self.report.note_other(number);
                 Fate::Stay
             }
-            ToMinion::Bye { reason, retry_after_ms } => Fate::Bye(reason, Duration::from_millis(retry_after_ms)),
+            ToMinion::Bye { reason, retry_after_ms } => {
+                Fate::Bye(reason, Duration::from_millis(retry_after_ms))
+            }
             other if connection.admit_by.is_some() => {
                 if connection.hold(other) {
                     Fate::Stay
                 } else {
-                    Fate::Leave("it sent too many messages before proving that it is in the newest master list".into())
+                    Fate::Leave(
+                        "it sent too many messages before proving that it is in the newest master \
+                         list"
+                            .into(),
+                    )
                 }
             }
             ToMinion::KeyStatus(standing) => {
-                connection.vitals.handle_key_status(matches!(standing, KeyStatus::Accepted { .. }), now);
+                connection
+                    .vitals
+                    .handle_key_status(matches!(standing, KeyStatus::Accepted { .. }), now);
                 if standing == KeyStatus::Pending
                     && let Some(enrolment) = self.enrolment()
                 {
@@ -206,7 +234,8 @@ impl Core {
         self.admit(connection, now)
     }
 
-    /// Obeys the master from now on if it is in the master list and that is the newest one, beginning with what it has said.
+    /// Obeys the master from now on if it is in the master list and that is the newest one,
+    /// beginning with what it has said.
     fn admit(&mut self, connection: &mut Connection, now: Duration) -> Fate {
         match self.rules.trust.place(&connection.certificate) {
             Place::Absent => Fate::Leave("it is not in the master list".into()),
@@ -239,16 +268,20 @@ impl Core {
         let id = &self.config.id;
         let ordinal = match standing {
             KeyStatus::Accepted { ordinal } => Some(ordinal),
-            KeyStatus::Pending | KeyStatus::Rejected | KeyStatus::Denied | KeyStatus::Cloned | KeyStatus::Deleted => {
-                None
-            }
+            KeyStatus::Pending
+            | KeyStatus::Rejected
+            | KeyStatus::Denied
+            | KeyStatus::Cloned
+            | KeyStatus::Deleted => None,
         };
         self.rules.handle_ordinal(ordinal);
         if before == Some(standing) {
             return Fate::Stay;
         }
         match standing {
-            KeyStatus::Accepted { ordinal } => tracing::info!(%ordinal, "the key of {id} is accepted"),
+            KeyStatus::Accepted { ordinal } => {
+                tracing::info!(%ordinal, "the key of {id} is accepted")
+            }
             KeyStatus::Pending => tracing::warn!(
                 %fingerprint,
                 "the key of {id} is pending; compare the fingerprint and accept it with: saltern key accept {id}"
@@ -260,7 +293,9 @@ impl Core {
             KeyStatus::Cloned => {
                 tracing::error!(%fingerprint, "another machine has the key of {id}; {}", remedy_for_clone(id));
             }
-            KeyStatus::Deleted => tracing::warn!(%fingerprint, "the key of {id} was deleted; enrolling again"),
+            KeyStatus::Deleted => {
+                tracing::warn!(%fingerprint, "the key of {id} was deleted; enrolling again")
+            }
         }
         Fate::Stay
     }
@@ -281,7 +316,12 @@ impl Core {
         }
     }
 
-    fn handle_keepalive(&mut self, connection: &mut Connection, keepalive: &Keepalive, now: Duration) -> Fate {
+    fn handle_keepalive(
+        &mut self,
+        connection: &mut Connection,
+        keepalive: &Keepalive,
+        now: Duration,
+    ) -> Fate {
         if keepalive.cluster != connection.certificate.cluster {
             self.refusals.count("keepalive_of_other_cluster", now);
             return Fate::Leave(format!("its keepalive is of cluster {}", keepalive.cluster));

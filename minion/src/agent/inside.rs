@@ -1,11 +1,15 @@
-//! The functions that the agent carries out itself: `mine.*`, `saltutil.*` and the setting of grains.
+//! The functions that the agent carries out itself: `mine.*`, `saltutil.*` and the setting of
+//! grains.
 //!
-//! Each is a small conversation with the agent's loop over the [`LoopHandle`]; none touches its state.
+//! Each is a small conversation with the agent's loop over the [`LoopHandle`]; none touches its
+//! state.
 
 use super::loop_handle::{Ask, LoopHandle};
 use crate::config::MineFunction;
 use crate::executor::Work;
-use crate::modules::{Args, ArgumentError, Context, FunctionError, Invocation, Outcomes, outcome, unavailable};
+use crate::modules::{
+    Args, ArgumentError, Context, FunctionError, Invocation, Outcomes, outcome, unavailable,
+};
 use futures::FutureExt;
 use saltern_states::masters::{Relay, Request, Response};
 use saltern_wire::cast;
@@ -20,25 +24,37 @@ use std::sync::Arc;
 /// Why the loop could not do what it was asked, in words for the return.
 pub(super) type AgentLoopError = String;
 
-/// The way of running functions to the loop. Once the agent stops it answers no more, so that they ask the next one.
+/// The way of running functions to the loop. Once the agent stops it answers no more, so that they
+/// ask the next one.
 pub(super) fn relay(loop_handle: LoopHandle) -> Relay {
     Arc::new(move |request| respond(loop_handle.clone(), request).boxed())
 }
 
 async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> {
     let response = match request {
-        Request::Master(call) => Response::Master(loop_handle.ask(|reply| Ask::Master(call, reply)).await.ok()?),
+        Request::Master(call) => {
+            Response::Master(loop_handle.ask(|reply| Ask::Master(call, reply)).await.ok()?)
+        }
         Request::Agent(call) => {
             let context = loop_handle.ask(Ask::Context).await.ok()?;
-            let Outcome { success, value, .. } = carry_out(loop_handle.clone(), context, call).await;
-            Response::Agent(if success { Ok(value) } else { Err(value.as_str().unwrap_or_default().into()) })
+            let Outcome { success, value, .. } =
+                carry_out(loop_handle.clone(), context, call).await;
+            Response::Agent(if success {
+                Ok(value)
+            } else {
+                Err(value.as_str().unwrap_or_default().into())
+            })
         }
     };
     (!loop_handle.asks.is_closed()).then_some(response)
 }
 
 /// Carries out one call of a function of the agent.
-pub(super) async fn carry_out(loop_handle: LoopHandle, context: Context, call: Invocation) -> Outcome {
+pub(super) async fn carry_out(
+    loop_handle: LoopHandle,
+    context: Context,
+    call: Invocation,
+) -> Outcome {
     let clock = context.clock.clone();
     let began = clock.monotonic();
     let Some(entry) = catalog::find(&call.function) else { return unavailable(&call.function) };
@@ -50,7 +66,13 @@ pub(super) async fn carry_out(loop_handle: LoopHandle, context: Context, call: I
     outcome(entry.name, result, cast::millis(took))
 }
 
-async fn dispatch(name: &str, loop_handle: &LoopHandle, context: &Context, call: &Invocation, args: &Args) -> Outcomes {
+async fn dispatch(
+    name: &str,
+    loop_handle: &LoopHandle,
+    context: &Context,
+    call: &Invocation,
+    args: &Args,
+) -> Outcomes {
     match name {
         function::MINE_SEND => mine_send(loop_handle, context, call, args).await,
         "mine.update" => mine_update(loop_handle, context, args).await,
@@ -65,7 +87,9 @@ async fn dispatch(name: &str, loop_handle: &LoopHandle, context: &Context, call:
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
         "grains.setval" => set_grain(loop_handle, args, true).await,
         "grains.delval" => set_grain(loop_handle, args, false).await,
-        other => Err(FunctionError::Failed(format!("{other} is in the table of functions, but nothing carries it out"))),
+        other => Err(FunctionError::Failed(format!(
+            "{other} is in the table of functions, but nothing carries it out"
+        ))),
     }
 }
 
@@ -75,9 +99,16 @@ fn is_available_for_mine(function: &str) -> bool {
 }
 
 /// Runs one mine function.
-async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunction) -> Result<Value, FunctionError> {
+async fn evaluate(
+    loop_handle: &LoopHandle,
+    context: &Context,
+    entry: &MineFunction,
+) -> Result<Value, FunctionError> {
     if !is_available_for_mine(&entry.function) {
-        return Err(FunctionError::Failed(format!("'{}' is not available for the mine.", entry.function)));
+        return Err(FunctionError::Failed(format!(
+            "'{}' is not available for the mine.",
+            entry.function
+        )));
     }
     let call = Invocation {
         function: entry.function.clone(),
@@ -88,7 +119,8 @@ async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunct
     // Other hosts would write the mask into their configuration.
     if outcome.success && outcome.value.to_string().contains(saltern_wire::pillar::MASK) {
         return Err(FunctionError::Failed(format!(
-            "{} gave a value with a secret in it, which the mine does not take: use `saltern secret give`",
+            "{} gave a value with a secret in it, which the mine does not take: \
+             use `saltern secret give`",
             entry.function
         )));
     }
@@ -98,12 +130,18 @@ async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunct
             None => outcome.value,
         })
     } else {
-        Err(FunctionError::Failed(format!("{} failed with retcode {}: {}", entry.function, outcome.retcode, outcome.value)))
+        Err(FunctionError::Failed(format!(
+            "{} failed with retcode {}: {}",
+            entry.function, outcome.retcode, outcome.value
+        )))
     }
 }
 
 /// Runs all configured functions: the values of those that worked, and a line for each that failed.
-async fn evaluate_all(loop_handle: &LoopHandle, context: &Context) -> (Vec<(String, Option<Value>)>, Vec<String>) {
+async fn evaluate_all(
+    loop_handle: &LoopHandle,
+    context: &Context,
+) -> (Vec<(String, Option<Value>)>, Vec<String>) {
     let mut values = Vec::new();
     let mut failures = Vec::new();
     for entry in loop_handle.mine_functions.iter() {
@@ -132,11 +170,18 @@ async fn report(loop_handle: &LoopHandle, values: Vec<(String, Option<Value>)>) 
     }
 }
 
-async fn mine_send(loop_handle: &LoopHandle, context: &Context, call: &Invocation, args: &Args) -> Outcomes {
+async fn mine_send(
+    loop_handle: &LoopHandle,
+    context: &Context,
+    call: &Invocation,
+    args: &Args,
+) -> Outcomes {
     let name = args.required_text("name")?;
-    let Invocation { function, arguments, keywords } =
-        call.sent_to_mine().ok_or_else(|| ArgumentError("mine_function is no name of a function".into()))?;
-    let readers = MineFunction::take_readers(&mut args.keywords().clone()).map_err(ArgumentError)?;
+    let Invocation { function, arguments, keywords } = call
+        .sent_to_mine()
+        .ok_or_else(|| ArgumentError("mine_function is no name of a function".into()))?;
+    let readers =
+        MineFunction::take_readers(&mut args.keywords().clone()).map_err(ArgumentError)?;
     let entry = MineFunction { name: name.clone(), function, arguments, keywords, readers };
     let value = evaluate(loop_handle, context, &entry).await?;
     report(loop_handle, vec![(name, Some(value))]).await
@@ -146,7 +191,9 @@ async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -
     let (mut values, failures) = evaluate_all(loop_handle, context).await;
     if args.flag("clear", false)? {
         let names = loop_handle.ask(Ask::MineNames).await?;
-        let gone = names.into_iter().filter(|name| !loop_handle.mine_functions.iter().any(|entry| entry.name == *name));
+        let gone = names
+            .into_iter()
+            .filter(|name| !loop_handle.mine_functions.iter().any(|entry| entry.name == *name));
         let gone: Vec<(String, Option<Value>)> = gone.map(|name| (name, None)).collect();
         values.extend(gone);
     }
@@ -154,7 +201,10 @@ async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -
     if failures.is_empty() {
         return Ok(reported);
     }
-    Err(FunctionError::Failed(format!("These mine functions failed and keep their former values:\n{}", failures.join("\n"))))
+    Err(FunctionError::Failed(format!(
+        "These mine functions failed and keep their former values:\n{}",
+        failures.join("\n")
+    )))
 }
 
 async fn mine_delete(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
@@ -170,22 +220,31 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
     let expression = args.required_text("tgt")?;
     let function = args.required_text("fun")?;
     let named = args.text("tgt_type")?;
-    let kind = named.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(|| {
-        ArgumentError(format!("tgt_type {:?} is none of glob, pcre, list, grain, compound", named.unwrap_or_default()))
-    })?;
+    let kind =
+        named.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(|| {
+            ArgumentError(format!(
+                "tgt_type {:?} is none of glob, pcre, list, grain, compound",
+                named.unwrap_or_default()
+            ))
+        })?;
     let call = Call::MineGet { target: Target { kind, expression }, function };
-    let Answer::Mine(entries) = loop_handle.ask(|reply| Ask::Master(call, reply)).await?.map_err(FunctionError::Failed)?
+    let Answer::Mine(entries) =
+        loop_handle.ask(|reply| Ask::Master(call, reply)).await?.map_err(FunctionError::Failed)?
     else {
         return Err(FunctionError::Failed("the master gave an answer to another question".into()));
     };
-    let values: Map = entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect();
+    let values: Map =
+        entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect();
     Ok(Value::Object(values).into())
 }
 
 fn mine_valid(loop_handle: &LoopHandle) -> Value {
     let entry = |entry: &MineFunction| {
         let mut described = Map::new();
-        described.insert(entry.function.clone(), json!({"args": entry.arguments, "kwargs": entry.keywords}));
+        described.insert(
+            entry.function.clone(),
+            json!({"args": entry.arguments, "kwargs": entry.keywords}),
+        );
         (entry.name.clone(), Value::Object(described))
     };
     let known = |entry: &&MineFunction| is_available_for_mine(&entry.function);
@@ -247,7 +306,10 @@ async fn set_grain(loop_handle: &LoopHandle, args: &Args, set: bool) -> Outcomes
         return Err(ArgumentError(format!("the grain {key:?} cannot be set")).into());
     }
     let value = if set { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
-    loop_handle.ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply)).await?.map_err(FunctionError::Failed)?;
+    loop_handle
+        .ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply))
+        .await?
+        .map_err(FunctionError::Failed)?;
     let mut shown = Map::new();
     shown.insert(key, value.unwrap_or_default());
     Ok(Value::Object(shown).into())
@@ -282,7 +344,8 @@ mod tests {
 
             let result = dispatch(name, &loop_handle, &context, &call, &Args::default()).await;
 
-            let missing = format!("{name} is in the table of functions, but nothing carries it out");
+            let missing =
+                format!("{name} is in the table of functions, but nothing carries it out");
             let is_implemented = result != Err(FunctionError::Failed(missing));
             assert_eq!(is_implemented, entry.runner == Runner::Agent, "{name}");
         }

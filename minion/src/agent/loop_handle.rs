@@ -47,7 +47,10 @@ pub(super) struct LoopHandle {
 
 impl LoopHandle {
     /// Asks, and waits for the answer.
-    pub(super) async fn ask<T>(&self, make: impl FnOnce(oneshot::Sender<T>) -> Ask) -> Result<T, FunctionError> {
+    pub(super) async fn ask<T>(
+        &self,
+        make: impl FnOnce(oneshot::Sender<T>) -> Ask,
+    ) -> Result<T, FunctionError> {
         let (reply, answer) = oneshot::channel();
         self.tell(make(reply)).await?;
         answer.await.map_err(|_| FunctionError::Failed("the minion is stopping".into()))
@@ -55,6 +58,9 @@ impl LoopHandle {
 
     /// Asks for something that has no answer.
     pub(super) async fn tell(&self, ask: Ask) -> Result<(), FunctionError> {
-        self.asks.send(ask).await.map_err(|_| FunctionError::Failed("the minion is stopping".into()))
+        self.asks
+            .send(ask)
+            .await
+            .map_err(|_| FunctionError::Failed("the minion is stopping".into()))
     }
 }

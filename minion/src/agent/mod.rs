@@ -1,4 +1,5 @@
-//! The agent: one loop that keeps a minion attached to a master, takes jobs, and delivers their outcomes.
+//! The agent: one loop that keeps a minion attached to a master, takes jobs, and delivers their
+//! outcomes.
 //!
 //! ```text
 //!              ┌────────────────────────── run: the loop ──────────────────────────┐
@@ -11,10 +12,12 @@
 //!              └── loop_handle ◀── inside: mine.*, saltutil.*, grains.setval ──────┘
 //! ```
 //!
-//! **Invariants.** One task owns all state; nothing is shared. What was decided is on disk before it is done, and what was
-//! done is told only after it is on disk. Nothing depends on a message arriving: masters offer again, the agent asks again.
+//! **Invariants.** One task owns all state; nothing is shared. What was decided is on disk before
+//! it is done, and what was done is told only after it is on disk. Nothing depends on a message
+//! arriving: masters offer again, the agent asks again.
 //!
-//! **It refuses** to obey a master that is not in the master list, and to forget an outcome that is not committed.
+//! **It refuses** to obey a master that is not in the master list, and to forget an outcome that is
+//! not committed.
 
 mod asks;
 mod calls;
@@ -33,8 +36,8 @@ mod startup;
 mod subscription;
 
 use crate::config::Config;
-use crate::executor::Executor;
 use crate::dir::DirectoryError;
+use crate::executor::Executor;
 use crate::journal::JournalError;
 use crate::outbox::OutboxError;
 use futures::FutureExt;
@@ -54,11 +57,14 @@ use tokio_util::task::TaskTracker;
 pub enum StartError {
     /// No CA is pinned.
     #[error(
-        "ca_fingerprint is not set: put the fingerprint that `saltern cluster status` shows into the configuration"
+        "ca_fingerprint is not set: put the fingerprint that `saltern cluster status` shows into \
+         the configuration"
     )]
     NoPin,
     /// No master is configured.
-    #[error("no master is configured: set `master: [HOST, …]` in the configuration or give --master")]
+    #[error(
+        "no master is configured: set `master: [HOST, …]` in the configuration or give --master"
+    )]
     NoMaster,
     /// The data directory cannot be used.
     #[error(transparent)]
@@ -80,11 +86,13 @@ pub struct Status {
     pub attached: Option<Attached>,
     /// What the truth thinks of its key, as far as it has heard.
     pub standing: Option<KeyStatus>,
-    /// Whether it gets its master's broadcasts: over the fan-out, or through the session if it cannot reach the fan-out.
+    /// Whether it gets its master's broadcasts: over the fan-out, or through the session if it
+    /// cannot reach the fan-out.
     pub subscribed: bool,
     /// The master with which a second session waits.
     pub standby: Option<Attached>,
-    /// How often it has dialled a master to work through; a second session that is waited with does not count.
+    /// How often it has dialled a master to work through; a second session that is waited with does
+    /// not count.
     pub attempts: u64,
     /// Journalled jobs without an outcome.
     pub running: usize,
@@ -107,13 +115,19 @@ pub struct Attached {
 pub struct Agent;
 
 impl Agent {
-    /// Opens the data directory, settles what an earlier life left open, and starts the loop. `io` and `executor` are all
-    /// that differs between production, a test and the simulation. Has to be called inside a runtime.
-    pub fn start(config: Config, io: Io, executor: Arc<dyn Executor>) -> Result<AgentHandle, StartError> {
+    /// Opens the data directory, settles what an earlier life left open, and starts the loop. `io`
+    /// and `executor` are all that differs between production, a test and the simulation. Has to be
+    /// called inside a runtime.
+    pub fn start(
+        config: Config,
+        io: Io,
+        executor: Arc<dyn Executor>,
+    ) -> Result<AgentHandle, StartError> {
         Self::start_inside(config, io, executor, |agent| agent)
     }
 
-    /// As [`Agent::start`], with the loop inside of another future, which decides when it is polled.
+    /// As [`Agent::start`], with the loop inside of another future, which decides when it is
+    /// polled.
     pub fn start_inside(
         config: Config,
         io: Io,

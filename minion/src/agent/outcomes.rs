@@ -1,8 +1,10 @@
-//! What becomes of a job that is over: its outcome goes to the disk, and leaves it once the truth has it.
+//! What becomes of a job that is over: its outcome goes to the disk, and leaves it once the truth
+//! has it.
 //!
-//! **Invariants.** An outcome that the disk does not take stays in memory and is tried again; what is settled is journalled
-//! before its file goes, and both are tried again until they succeed. So a disk that was full or read-only for a while costs
-//! nothing but the wait, and no restart. A job is reported as interrupted only when nothing of it lives any more.
+//! **Invariants.** An outcome that the disk does not take stays in memory and is tried again; what
+//! is settled is journalled before its file goes, and both are tried again until they succeed. So a
+//! disk that was full or read-only for a while costs nothing but the wait, and no restart. A job is
+//! reported as interrupted only when nothing of it lives any more.
 
 use super::core::{Core, Running};
 use crate::delivery::{Settled, Source};
@@ -38,7 +40,8 @@ impl Settling {
 }
 
 impl Core {
-    /// Writes an outcome that the agent made and sends it. On an error it waits in memory and is written later.
+    /// Writes an outcome that the agent made and sends it. On an error it waits in memory and is
+    /// written later.
     pub(super) fn put(&mut self, jid: JobId, outcome: Outcome) {
         match self.outbox.put(jid, &outcome) {
             Ok(()) => {
@@ -47,13 +50,18 @@ impl Core {
             }
             Err(error) => {
                 self.complain("outbox_unwritable", &error);
-                let running = Running { adopted: true, outcome: Some(Box::new(outcome)), ..Running::default() };
+                let running = Running {
+                    adopted: true,
+                    outcome: Some(Box::new(outcome)),
+                    ..Running::default()
+                };
                 self.running.insert(jid, running);
             }
         }
     }
 
-    /// Looks whether a job that should be over has its outcome; one that runs nowhere and has none was interrupted.
+    /// Looks whether a job that should be over has its outcome; one that runs nowhere and has none
+    /// was interrupted.
     pub(super) fn look_after(&mut self, jid: JobId) {
         let Some(running) = self.running.get_mut(&jid) else { return };
         running.adopted = true;
@@ -61,8 +69,9 @@ impl Core {
             self.put(jid, *outcome);
             return;
         }
-        // A job with an outcome is over, even if its lock is still held. One without is looked at in this order: living first,
-        // outcome second, because a supervisor writes the outcome and dies, never the other way round.
+        // A job with an outcome is over, even if its lock is still held. One without is looked at
+        // in this order: living first, outcome second, because a supervisor writes the outcome and
+        // dies, never the other way round.
         if self.notice(jid) {
             return;
         }
@@ -70,11 +79,15 @@ impl Core {
             Ok(true) => {}
             Ok(false) if self.notice(jid) => {}
             Ok(false) => self.interrupt(jid),
-            Err(error) => self.complain("jobs_unreadable", &format!("cannot tell whether job {jid} runs: {error}")),
+            Err(error) => self.complain(
+                "jobs_unreadable",
+                &format!("cannot tell whether job {jid} runs: {error}"),
+            ),
         }
     }
 
-    /// Picks up the job's outcome from the outbox, if there is one. True if there is nothing more to do now.
+    /// Picks up the job's outcome from the outbox, if there is one. True if there is nothing more
+    /// to do now.
     fn notice(&mut self, jid: JobId) -> bool {
         match self.outbox.notice(jid) {
             Ok(false) => false,
@@ -90,7 +103,8 @@ impl Core {
         }
     }
 
-    /// Ends what a job without supervisor and without outcome left running, and then says that it was interrupted.
+    /// Ends what a job without supervisor and without outcome left running, and then says that it
+    /// was interrupted.
     fn interrupt(&mut self, jid: JobId) {
         match self.executor.end_remains(jid) {
             Ok(0) => {}
@@ -100,12 +114,17 @@ impl Core {
                 return;
             }
             Err(error) => {
-                self.complain("remains_unreadable", &format!("cannot look for processes of job {jid}: {error}"));
+                self.complain(
+                    "remains_unreadable",
+                    &format!("cannot look for processes of job {jid}: {error}"),
+                );
                 return;
             }
         }
         let function = match self.rules.ledger().get(jid) {
-            Some(Known::Accepted { function, .. } | Known::Claimed { function, .. }) => function.clone(),
+            Some(Known::Accepted { function, .. } | Known::Claimed { function, .. }) => {
+                function.clone()
+            }
             Some(Known::Refused { .. } | Known::Settled { .. }) | None => "the function".into(),
         };
         tracing::warn!(%jid, function, "a job was interrupted by a crash");
@@ -141,7 +160,8 @@ impl Core {
         }
     }
 
-    /// Removes a committed outcome and the marks of its job, or sets aside what the masters refuse for good.
+    /// Removes a committed outcome and the marks of its job, or sets aside what the masters refuse
+    /// for good.
     fn let_go(&mut self, settled: &Settled) -> Result<(), OutboxError> {
         match settled {
             Settled::Done(jid, source, verdict) => {
@@ -181,7 +201,9 @@ fn note_verdict(jid: JobId, verdict: Recorded) {
         Recorded::Committed | Recorded::Duplicate | Recorded::Part => {
             tracing::debug!(%jid, ?verdict, "outcome committed")
         }
-        Recorded::Conflict => tracing::error!(%jid, "another outcome of this job was committed before this one"),
+        Recorded::Conflict => {
+            tracing::error!(%jid, "another outcome of this job was committed before this one")
+        }
         Recorded::Orphan | Recorded::Untargeted => {
             tracing::warn!(%jid, ?verdict, "the outcome was kept, but its job does not expect it");
         }

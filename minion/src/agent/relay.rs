@@ -42,11 +42,20 @@ impl Relayed {
 pub(super) struct Waiting(VecDeque<Relayed>);
 
 impl Waiting {
-    pub(super) fn handle_call(&mut self, call: Call, reply: oneshot::Sender<Answered>, now: Duration) {
+    pub(super) fn handle_call(
+        &mut self,
+        call: Call,
+        reply: oneshot::Sender<Answered>,
+        now: Duration,
+    ) {
         let relayed = Relayed { give_up: now + patience(&call), call, reply };
         if matches!(
             relayed.call,
-            Call::Accept(_) | Call::ClaimSlot(_) | Call::Return(_) | Call::Facts(_) | Call::MineReport(_)
+            Call::Accept(_)
+                | Call::ClaimSlot(_)
+                | Call::Return(_)
+                | Call::Facts(_)
+                | Call::MineReport(_)
         ) {
             relayed.answer(Err("only the agent itself reports to masters".into()));
         } else if self.0.len() >= WAITING_MAX {

@@ -1,5 +1,5 @@
-//! The loop: chooses a master, attaches, listens to everything at once, and moves on when the master is gone: to the standby
-//! session ([`super::standby`]), or to the next master.
+//! The loop: chooses a master, attaches, listens to everything at once, and moves on when the
+//! master is gone: to the standby session ([`super::standby`]), or to the next master.
 
 use super::connection::{Connection, Event};
 use super::core::{Core, Inlets};
@@ -67,7 +67,8 @@ pub(super) struct Loop {
     pub(super) phase: Phase,
     pub(super) standby: Standby,
     pub(super) subscribed: bool,
-    /// An operator sent this minion to the master that it works through: it looks for no better one.
+    /// An operator sent this minion to the master that it works through: it looks for no better
+    /// one.
     pub(super) stay: bool,
     pub(super) tasks: TaskTracker,
     /// After a refused key: not before this time.
@@ -140,7 +141,12 @@ impl Loop {
         now
     }
 
-    async fn wake(&mut self, inlets: &mut Inlets, token: &CancellationToken, wait: Duration) -> Wake {
+    async fn wake(
+        &mut self,
+        inlets: &mut Inlets,
+        token: &CancellationToken,
+        wait: Duration,
+    ) -> Wake {
         let phase = &mut self.phase;
         let master = async {
             match phase {
@@ -193,28 +199,34 @@ impl Loop {
             }
             if connection.admit_by.is_none() && !self.core.holds_newest(now) {
                 leave = Some(
-                    "no majority of the masters has confirmed the master list within auth_max_stale_seconds".to_owned(),
+                    "no majority of the masters has confirmed the master list within \
+                     auth_max_stale_seconds"
+                        .to_owned(),
                 );
             }
             match connection.vitals.poll(now) {
                 Pulse::Fine => {}
                 Pulse::Ping(sequence) => {
                     let round_trip = self.core.candidates.round_trip(connection.certificate.master);
-                    let round_trip_us = round_trip.and_then(|shortest| u64::try_from(shortest.as_micros()).ok());
+                    let round_trip_us =
+                        round_trip.and_then(|shortest| u64::try_from(shortest.as_micros()).ok());
                     if !connection.send(ToMaster::Ping { sequence, round_trip_us }) {
                         leave = Some("it does not drain its queue".to_owned());
                     }
                 }
                 Pulse::Gone(reason) => leave = Some(reason),
                 Pulse::NoQuorum(since) => {
-                    useless = Some(format!("no quorum for {} s, another may have one", since.as_secs()));
+                    useless =
+                        Some(format!("no quorum for {} s, another may have one", since.as_secs()));
                 }
             }
             if let Some(since) = self.core.poll_refused(now) {
-                useless = Some(format!("it has taken no call for {} s, another may", since.as_secs()));
+                useless =
+                    Some(format!("it has taken no call for {} s, another may", since.as_secs()));
             }
             if let Some(reason) = useless {
-                // One that says that it has a quorum is better than one that is only not known to have none.
+                // One that says that it has a quorum is better than one that is only not known to
+                // have none.
                 let waits = self.standby.ready().is_some_and(|standby| standby.vitals.has_quorum());
                 if self.core.candidates.handle_useless(&connection.address, now) || waits {
                     (why, leave) = (MoveReason::Useless, Some(reason));
@@ -240,11 +252,14 @@ impl Loop {
         let master = match &self.phase {
             Phase::Away { at } => Some(*at),
             Phase::Dialling { .. } => None,
-            Phase::Attached(connection) => Some(
-                connection.admit_by.map_or(connection.vitals.deadline(), |by| by.min(connection.vitals.deadline())),
-            ),
+            Phase::Attached(connection) => {
+                Some(connection.admit_by.map_or(connection.vitals.deadline(), |by| {
+                    by.min(connection.vitals.deadline())
+                }))
+            }
         };
-        let deadlines = [master, self.deadline_standby(), self.core.deadline(), self.core.calls.deadline(now)];
+        let deadlines =
+            [master, self.deadline_standby(), self.core.deadline(), self.core.calls.deadline(now)];
         deadlines.into_iter().flatten().min().unwrap_or(now + TICK_MAX)
     }
 
@@ -265,7 +280,9 @@ impl Loop {
 
     fn handle_dialled(&mut self, result: Result<Session, Missed>) {
         let now = self.core.io.clock.monotonic();
-        let Phase::Dialling { address, .. } = std::mem::replace(&mut self.phase, Phase::Away { at: now }) else {
+        let Phase::Dialling { address, .. } =
+            std::mem::replace(&mut self.phase, Phase::Away { at: now })
+        else {
             return;
         };
         match result {
@@ -334,12 +351,15 @@ impl Loop {
         match fate {
             Fate::Stay => {}
             Fate::Leave(reason) => self.leave(&reason, None, MoveReason::Lost, now),
-            Fate::Bye(reason, retry_after) => self.leave(&reason, Some(retry_after), MoveReason::Drain, now),
+            Fate::Bye(reason, retry_after) => {
+                self.leave(&reason, Some(retry_after), MoveReason::Drain, now)
+            }
             Fate::Move(wish) => self.handle_wish(wish, now),
         }
     }
 
-    /// Gives more time to everything that shares the link with a long message that is advancing slowly.
+    /// Gives more time to everything that shares the link with a long message that is advancing
+    /// slowly.
     fn handle_congestion(&mut self, now: Duration) {
         if let Phase::Attached(connection) = &mut self.phase {
             connection.vitals.handle_congestion(now);
@@ -351,8 +371,18 @@ impl Loop {
     }
 
     /// Drops the connection; what was on its way waits again.
-    pub(super) fn leave(&mut self, reason: &str, retry_after: Option<Duration>, why: MoveReason, now: Duration) {
-        let Phase::Attached(connection) = std::mem::replace(&mut self.phase, Phase::Away { at: now }) else { return };
+    pub(super) fn leave(
+        &mut self,
+        reason: &str,
+        retry_after: Option<Duration>,
+        why: MoveReason,
+        now: Duration,
+    ) {
+        let Phase::Attached(connection) =
+            std::mem::replace(&mut self.phase, Phase::Away { at: now })
+        else {
+            return;
+        };
         self.subscribed = false;
         let lived = now.saturating_sub(connection.vitals.attached());
         let master = connection.certificate.master;
@@ -383,15 +413,19 @@ impl Loop {
         if !self.promote(why, now) {
             self.moved = Some(why);
             self.adopt_dialling();
-            // Thousands may have lost the same master in this moment: it said itself how they are to spread.
+            // Thousands may have lost the same master in this moment: it said itself how they are
+            // to spread.
             let random = self.core.random();
             self.pause_until = self.pause_until.max(now + jittered(window, random));
         }
     }
 
-    /// Works through `connection` from now on; the one before is closed, and what was on its way waits again.
+    /// Works through `connection` from now on; the one before is closed, and what was on its way
+    /// waits again.
     pub(super) fn replace_primary(&mut self, connection: Box<Connection>) {
-        if let Phase::Attached(old) = std::mem::replace(&mut self.phase, Phase::Attached(connection)) {
+        if let Phase::Attached(old) =
+            std::mem::replace(&mut self.phase, Phase::Attached(connection))
+        {
             self.core.frames_refused.handle_current(old.frames_refused());
             self.core.frames_refused.handle_ended();
         }
@@ -405,7 +439,9 @@ impl Loop {
 
     fn publish(&self, status: &watch::Sender<Status>) {
         let attached = match &self.phase {
-            Phase::Attached(connection) if connection.admit_by.is_none() => Some(name_of(connection)),
+            Phase::Attached(connection) if connection.admit_by.is_none() => {
+                Some(name_of(connection))
+            }
             Phase::Attached(_) | Phase::Away { .. } | Phase::Dialling { .. } => None,
         };
         let now = Status {
@@ -435,7 +471,10 @@ fn name_of(connection: &Connection) -> Attached {
 }
 
 /// Opens a session with the master at `address`. A name is looked up anew each time.
-pub(super) fn dialling(core: &mut Core, address: &Address) -> BoxFuture<'static, Result<Session, Missed>> {
+pub(super) fn dialling(
+    core: &mut Core,
+    address: &Address,
+) -> BoxFuture<'static, Result<Session, Missed>> {
     let credentials = MinionCredentials {
         identity: core.identity.clone(),
         minion: core.config.id.clone(),
@@ -449,11 +488,17 @@ pub(super) fn dialling(core: &mut Core, address: &Address) -> BoxFuture<'static,
         let link = match tokio::time::timeout(timeout, io.transport.dial(&address)).await {
             Ok(link) => link.map_err(Missed::failed)?,
             Err(_) => {
-                return Err(Missed::Failed(format!("{address}: no connection within {} ms", timeout.as_millis())));
+                return Err(Missed::Failed(format!(
+                    "{address}: no connection within {} ms",
+                    timeout.as_millis()
+                )));
             }
         };
-        // The master has answered and may be busy with a whole fleet: starting over costs both sides more than waiting.
-        let session = Session::open_at_slot(link, &credentials, ticket, io.entropy.as_ref(), timeout * 2).await;
+        // The master has answered and may be busy with a whole fleet: starting over costs both
+        // sides more than waiting.
+        let session =
+            Session::open_at_slot(link, &credentials, ticket, io.entropy.as_ref(), timeout * 2)
+                .await;
         session.map_err(|error| match error {
             SessionError::Slot { slot, .. } => Missed::Slot(slot),
             error => Missed::failed(error),

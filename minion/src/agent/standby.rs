@@ -1,4 +1,5 @@
-//! A minion's standby session: a second one, with another master, ready to replace the primary session.
+//! A minion's standby session: a second one, with another master, ready to replace the primary
+//! session.
 //!
 //! ```text
 //!   Waiting ─▶ Dialling ─▶ Open, standby ──────── primary lost, or called dead and silent ─▶ it is the primary one, at once
@@ -9,14 +10,17 @@
 //!      └── lost, refused, no longer the one that is wanted
 //! ```
 //!
-//! **Invariants.** The standby session carries only pings until it is needed. A move connects before it disconnects: the minion works
-//! through the old master until the new fan-out is up, and stays there if that fails. When other masters report a master as dead, the
-//! minion pings it once more before believing them.
+//! **Invariants.** The standby session carries only pings until it is needed. A move connects
+//! before it disconnects: the minion works through the old master until the new fan-out is up, and
+//! stays there if that fails. When other masters report a master as dead, the minion pings it once
+//! more before believing them.
 //!
-//! Behind a proxy the minion cannot always tell which master an address leads to. If another master answers, it closes that session
-//! before it attaches and dials again, a bounded number of times ([`crate::attach::Search`]).
+//! Behind a proxy the minion cannot always tell which master an address leads to. If another master
+//! answers, it closes that session before it attaches and dials again, a bounded number of times
+//! ([`crate::attach::Search`]).
 //!
-//! **It refuses** a standby session with the primary session's master, under any address, or with a master outside the master list.
+//! **It refuses** a standby session with the primary session's master, under any address, or with a
+//! master outside the master list.
 
 use super::connection::{Connection, Event};
 use super::core::Core;
@@ -31,7 +35,8 @@ use saltern_wire::io::draw;
 use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
-/// How often it is looked at whether the session that waits is still with the right master: round trips change in minutes.
+/// How often it is looked at whether the session that waits is still with the right master: round
+/// trips change in minutes.
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
 
 /// Why a master is left on a master list that the other session brought.
@@ -59,8 +64,13 @@ pub(super) enum Standby {
     /// There is none. When to look for one; not before there is a primary one, if never was said.
     Waiting { at: Option<Duration> },
     /// It is on its way.
-    Dialling { wanted: StandbyTarget, purpose: Purpose, attempt: BoxFuture<'static, Result<Session, Missed>> },
-    /// The master that this minion is to move to has a queue, and expects it at `at`. The move is to be over at `by`.
+    Dialling {
+        wanted: StandbyTarget,
+        purpose: Purpose,
+        attempt: BoxFuture<'static, Result<Session, Missed>>,
+    },
+    /// The master that this minion is to move to has a queue, and expects it at `at`. The move is
+    /// to be over at `by`.
     Expected { wanted: StandbyTarget, reason: MoveReason, at: Duration, by: Duration },
     /// It stands.
     Open { connection: Box<Connection>, purpose: Purpose, accepted: bool, review: Duration },
@@ -76,7 +86,10 @@ impl Standby {
     pub(super) fn ready(&self) -> Option<&Connection> {
         match self {
             Self::Open { connection, accepted: true, .. } => Some(connection),
-            Self::Open { .. } | Self::Waiting { .. } | Self::Dialling { .. } | Self::Expected { .. } => None,
+            Self::Open { .. }
+            | Self::Waiting { .. }
+            | Self::Dialling { .. }
+            | Self::Expected { .. } => None,
         }
     }
 }
@@ -98,8 +111,12 @@ impl Loop {
         let Some(primary) = self.ready_primary() else {
             match &self.standby {
                 // Drop a standby whose primary session is gone.
-                Standby::Open { purpose: Purpose::Standby { .. }, .. } => self.standby = Standby::none(),
-                Standby::Open { purpose: Purpose::Takeover { .. }, .. } => self.poll_open(None, now),
+                Standby::Open { purpose: Purpose::Standby { .. }, .. } => {
+                    self.standby = Standby::none()
+                }
+                Standby::Open { purpose: Purpose::Takeover { .. }, .. } => {
+                    self.poll_open(None, now)
+                }
                 Standby::Waiting { .. } | Standby::Dialling { .. } | Standby::Expected { .. } => {}
             }
             return;
@@ -116,12 +133,15 @@ impl Loop {
                         self.dial_standby(wanted, purpose);
                     }
                     None => {
-                        let again = self.core.candidates.standby_again(now).unwrap_or(now + REVIEW_EVERY);
+                        let again =
+                            self.core.candidates.standby_again(now).unwrap_or(now + REVIEW_EVERY);
                         self.standby = Standby::Waiting { at: Some(again) };
                     }
                 }
             }
-            Standby::Waiting { at: Some(_) } | Standby::Dialling { .. } | Standby::Expected { .. } => {}
+            Standby::Waiting { at: Some(_) }
+            | Standby::Dialling { .. }
+            | Standby::Expected { .. } => {}
             Standby::Open { .. } => self.poll_open(Some(primary), now),
         }
     }
@@ -150,7 +170,9 @@ impl Loop {
             Pulse::NoQuorum(since) => over = Some(format!("no quorum for {} s", since.as_secs())),
         }
         match (purpose, primary) {
-            (Purpose::Takeover { by, .. }, _) if now >= *by => over = Some("it did not take over in time".to_owned()),
+            (Purpose::Takeover { by, .. }, _) if now >= *by => {
+                over = Some("it did not take over in time".to_owned())
+            }
             (Purpose::Standby { preferred }, Some(primary)) if now >= *review => {
                 *review = now + REVIEW_EVERY;
                 match self.core.candidates.standby(primary, self.stay, now) {
@@ -186,11 +208,13 @@ impl Loop {
         match &mut self.standby {
             Standby::Open { review, .. } => *review = now + self.core.standby_delay(),
             Standby::Waiting { at: at @ Some(_) } => *at = None,
-            Standby::Waiting { at: None } | Standby::Dialling { .. } | Standby::Expected { .. } => {}
+            Standby::Waiting { at: None } | Standby::Dialling { .. } | Standby::Expected { .. } => {
+            }
         }
     }
 
-    /// The second session brought a master list: a primary master that was removed may keep quiet about it.
+    /// The second session brought a master list: a primary master that was removed may keep quiet
+    /// about it.
     fn review_primary(&mut self, now: Duration) {
         if let Phase::Attached(connection) = &self.phase
             && self.core.rules.trust.place(&connection.certificate) == Place::Absent
@@ -223,7 +247,9 @@ impl Loop {
     /// The dialling of the second session came to an end.
     pub(super) fn handle_dialled_standby(&mut self, result: Result<Session, Missed>) {
         let now = self.core.io.clock.monotonic();
-        let Standby::Dialling { wanted, purpose, .. } = std::mem::replace(&mut self.standby, Standby::none()) else {
+        let Standby::Dialling { wanted, purpose, .. } =
+            std::mem::replace(&mut self.standby, Standby::none())
+        else {
             return;
         };
         let Phase::Attached(primary) = &self.phase else { return };
@@ -234,7 +260,9 @@ impl Loop {
                 let random = self.core.random();
                 let at = self.core.candidates.handle_slot(&wanted.address, slot, now, random);
                 self.standby = match purpose {
-                    Purpose::Takeover { reason, by } if at < by => Standby::Expected { wanted, reason, at, by },
+                    Purpose::Takeover { reason, by } if at < by => {
+                        Standby::Expected { wanted, reason, at, by }
+                    }
                     Purpose::Takeover { .. } => {
                         tracing::info!(master = %wanted.master, "did not move: it has no place for this minion in time");
                         Standby::Waiting { at: Some(at) }
@@ -253,8 +281,13 @@ impl Loop {
         };
         let master = session.certificate.master;
         let patience = self.core.patience();
-        let patience = if matches!(purpose, Purpose::Standby { .. }) { patience.of_standby() } else { patience };
-        let mut connection = Connection::new(session, wanted.address.clone(), patience, now, &self.tasks);
+        let patience = if matches!(purpose, Purpose::Standby { .. }) {
+            patience.of_standby()
+        } else {
+            patience
+        };
+        let mut connection =
+            Connection::new(session, wanted.address.clone(), patience, now, &self.tasks);
         self.core.handle_session(&mut connection, now);
         let mut purpose = purpose;
         if master != wanted.master {
@@ -268,9 +301,15 @@ impl Loop {
                 }
                 Search::Settle => {
                     let random = self.core.random();
-                    self.core.candidates.handle_standby_failure(wanted.master, Duration::ZERO, now, random);
+                    self.core.candidates.handle_standby_failure(
+                        wanted.master,
+                        Duration::ZERO,
+                        now,
+                        random,
+                    );
                     if let Purpose::Standby { preferred } = &mut purpose {
-                        // The next review finds out whether this master is better than the primary one, too.
+                        // The next review finds out whether this master is better than the primary
+                        // one, too.
                         *preferred = false;
                     }
                 }
@@ -288,7 +327,8 @@ impl Loop {
         connection.send(attach);
         let review = now + REVIEW_EVERY;
         self.credit_standby = None;
-        self.standby = Standby::Open { connection: Box::new(connection), purpose, accepted: false, review };
+        self.standby =
+            Standby::Open { connection: Box::new(connection), purpose, accepted: false, review };
     }
 
     /// There is no second session with this master for a while.
@@ -300,7 +340,9 @@ impl Loop {
     }
 
     fn leave_standby(&mut self, reason: &str, asked: Duration, now: Duration) {
-        let Standby::Open { connection, purpose, .. } = std::mem::replace(&mut self.standby, Standby::none()) else {
+        let Standby::Open { connection, purpose, .. } =
+            std::mem::replace(&mut self.standby, Standby::none())
+        else {
             return;
         };
         tracing::info!(master = %connection.certificate.master, reason, ?purpose, "left the second session");
@@ -318,12 +360,18 @@ impl Loop {
         let is_master_list = matches!(&event, Event::Session(message) if matches!(**message, ToMinion::MasterList(_)));
         let fate = match event {
             Event::Session(message) => match *message {
-                ToMinion::Promote { peer, slot_ms } => return self.handle_promote(peer, slot_ms, now),
+                ToMinion::Promote { peer, slot_ms } => {
+                    return self.handle_promote(peer, slot_ms, now);
+                }
                 ToMinion::KeyStatus(standing) => {
                     let is_accepted = matches!(standing, KeyStatus::Accepted { .. });
                     *accepted = is_accepted;
                     connection.vitals.handle_key_status(is_accepted && takes_over.is_some(), now);
-                    if is_accepted { Fate::Stay } else { Fate::Leave("the key is not accepted there".into()) }
+                    if is_accepted {
+                        Fate::Stay
+                    } else {
+                        Fate::Leave("the key is not accepted there".into())
+                    }
                 }
                 message @ (ToMinion::Pong { .. }
                 | ToMinion::MasterList(_)
@@ -334,13 +382,21 @@ impl Loop {
                 | ToMinion::Bye { .. }
                 | ToMinion::Move { .. }) => self.core.handle_message(connection, message, now),
                 ToMinion::Credit { bytes } if takes_over.is_some() => {
-                    // Of the session that takes over, not of the one that is worked through until then.
+                    // Of the session that takes over, not of the one that is worked through until
+                    // then.
                     self.credit_standby = Some(bytes);
                     Fate::Stay
                 }
-                ToMinion::Keepalive(_) => Fate::Leave("it sent a keepalive that was not asked for".into()),
-                ToMinion::Credit { .. } => Fate::Leave("it gave credit to a standby session".into()),
-                message @ (ToMinion::Grant(_) | ToMinion::Rekey(_) | ToMinion::Offer(_) | ToMinion::Reply { .. }) => {
+                ToMinion::Keepalive(_) => {
+                    Fate::Leave("it sent a keepalive that was not asked for".into())
+                }
+                ToMinion::Credit { .. } => {
+                    Fate::Leave("it gave credit to a standby session".into())
+                }
+                message @ (ToMinion::Grant(_)
+                | ToMinion::Rekey(_)
+                | ToMinion::Offer(_)
+                | ToMinion::Reply { .. }) => {
                     if takes_over.is_some() {
                         self.core.handle_message(connection, message, now)
                     } else {
@@ -370,8 +426,8 @@ impl Loop {
         }
     }
 
-    /// Other masters report that `peer` does not answer. If it is this minion's primary master, the minion pings it once more, and
-    /// switches to the standby session if no answer comes.
+    /// Other masters report that `peer` does not answer. If it is this minion's primary master, the
+    /// minion pings it once more, and switches to the standby session if no answer comes.
     fn handle_promote(&mut self, peer: MasterId, slot_ms: u64, now: Duration) {
         let Phase::Attached(primary) = &mut self.phase else { return };
         if primary.certificate.master == peer {
@@ -382,7 +438,9 @@ impl Loop {
 
     /// The standby session's master is ready to be the primary one, and better.
     fn handle_wish_of_standby(&mut self, wish: Wish, now: Duration) {
-        let Standby::Open { connection, purpose: Purpose::Standby { preferred }, accepted, .. } = &self.standby else {
+        let Standby::Open { connection, purpose: Purpose::Standby { preferred }, accepted, .. } =
+            &self.standby
+        else {
             return;
         };
         let own = connection.certificate.master;
@@ -426,17 +484,27 @@ impl Loop {
         let candidates = &self.core.candidates;
         let wanted = match wish.to {
             Some(master) => candidates.require(master),
-            None => candidates.standby(primary, false, now).or_else(|| candidates.elsewhere(primary)),
+            None => {
+                candidates.standby(primary, false, now).or_else(|| candidates.elsewhere(primary))
+            }
         };
         match wanted {
-            Some(wanted) => self.dial_standby(wanted, Purpose::Takeover { reason: wish.reason, by: wish.by }),
-            None => tracing::warn!(to = ?wish.to, "asked to move, and no other master is known that takes sessions"),
+            Some(wanted) => {
+                self.dial_standby(wanted, Purpose::Takeover { reason: wish.reason, by: wish.by })
+            }
+            None => {
+                tracing::warn!(to = ?wish.to, "asked to move, and no other master is known that takes sessions")
+            }
         }
     }
 
     /// The second session is the primary one from now on; the one before is left in order.
     fn take_over(&mut self, reason: MoveReason, now: Duration) {
-        let Standby::Open { connection, .. } = std::mem::replace(&mut self.standby, Standby::none()) else { return };
+        let Standby::Open { connection, .. } =
+            std::mem::replace(&mut self.standby, Standby::none())
+        else {
+            return;
+        };
         tracing::info!(master = %connection.certificate.master, reason = reason.name(), "moved");
         // Sent by a person, it stays where it was sent until it has to leave.
         self.stay = reason == MoveReason::Asked;
@@ -448,13 +516,15 @@ impl Loop {
         self.standby = Standby::Waiting { at: Some(now + self.core.standby_delay()) };
     }
 
-    /// The primary session is lost: the one that waits takes its place at once. Whether there was one.
+    /// The primary session is lost: the one that waits takes its place at once. Whether there was
+    /// one.
     pub(super) fn promote(&mut self, reason: MoveReason, now: Duration) -> bool {
         if self.standby.ready().is_none() || !self.core.holds_newest(now) {
             return false;
         }
         let patience = self.core.patience();
-        let Standby::Open { mut connection, purpose, .. } = std::mem::replace(&mut self.standby, Standby::none())
+        let Standby::Open { mut connection, purpose, .. } =
+            std::mem::replace(&mut self.standby, Standby::none())
         else {
             return false;
         };
@@ -475,9 +545,12 @@ impl Loop {
         true
     }
 
-    /// The primary session is lost while the second one is being dialled: that one becomes the primary one.
+    /// The primary session is lost while the second one is being dialled: that one becomes the
+    /// primary one.
     pub(super) fn adopt_dialling(&mut self) {
-        if let Standby::Dialling { wanted, attempt, .. } = std::mem::replace(&mut self.standby, Standby::none()) {
+        if let Standby::Dialling { wanted, attempt, .. } =
+            std::mem::replace(&mut self.standby, Standby::none())
+        {
             self.attempts += 1;
             self.phase = Phase::Dialling { address: wanted.address, attempt };
         }
@@ -485,8 +558,9 @@ impl Loop {
 }
 
 impl Core {
-    /// How long to wait before opening a standby session. The first half of the range is left to minions that need a primary session: a
-    /// minion that has just attached, or lost its standby, is seldom the only one.
+    /// How long to wait before opening a standby session. The first half of the range is left to
+    /// minions that need a primary session: a minion that has just attached, or lost its standby,
+    /// is seldom the only one.
     fn standby_delay(&self) -> Duration {
         let half = self.config.standby_delay_max / 2;
         half + jittered(half, self.random())

@@ -1,12 +1,13 @@
 //! How long this process stood still: stopped by a signal, or starved of CPU. Pure.
 //!
-//! Meanwhile the masters' messages wait in buffers. An offer's time to live counts from when it was sent, so an offer that is read
-//! after a standstill may already have expired.
+//! Meanwhile the masters' messages wait in buffers. An offer's time to live counts from when it was
+//! sent, so an offer that is read after a standstill may already have expired.
 //!
-//! **Invariant.** What is read within [`DRAINED`] of a standstill counts as sent before it. An offer that was sent afterwards loses
-//! as much of its time, and the master offers it again.
+//! **Invariant.** What is read within [`DRAINED`] of a standstill counts as sent before it. An
+//! offer that was sent afterwards loses as much of its time, and the master offers it again.
 //!
-//! **It does not see** a standstill that ends before the loop was to wake anyway: one ping's interval at most.
+//! **It does not see** a standstill that ends before the loop was to wake anyway: one ping's
+//! interval at most.
 
 use saltern_wire::cast;
 use std::time::Duration;
@@ -25,7 +26,8 @@ pub(super) struct Standstill {
 }
 
 impl Standstill {
-    /// The loop goes on at `now`, and was to do so at `due` at the latest. How long it stood still, if that is worth a word.
+    /// The loop goes on at `now`, and was to do so at `due` at the latest. How long it stood still,
+    /// if that is worth a word.
     pub(super) fn handle_awake(&mut self, due: Duration, now: Duration) -> Option<Duration> {
         let late = now.saturating_sub(due);
         if late < NOTICED {

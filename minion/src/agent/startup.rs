@@ -17,15 +17,24 @@ impl Core {
         let grains = self.facts.current();
         let of_grain = |name: &String| {
             let value = grains.get(name)?;
-            Some(Secret::of_grain(name, &value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+            Some(Secret::of_grain(
+                name,
+                &value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+            ))
         };
-        let secrets =
-            settings.enrolment_token.iter().cloned().chain(settings.autosign_grains.iter().filter_map(of_grain));
-        let proofs: Vec<_> = secrets.map(|secret| secret.prove(&self.config.id, &self.identity.public_key())).collect();
+        let secrets = settings
+            .enrolment_token
+            .iter()
+            .cloned()
+            .chain(settings.autosign_grains.iter().filter_map(of_grain));
+        let proofs: Vec<_> = secrets
+            .map(|secret| secret.prove(&self.config.id, &self.identity.public_key()))
+            .collect();
         (!proofs.is_empty()).then_some(ToMaster::Enrol(proofs))
     }
 
-    /// Asks until a master has opened the job, once in the agent's life. The masters need its grains first, for the pillar.
+    /// Asks until a master has opened the job, once in the agent's life. The masters need its
+    /// grains first, for the pillar.
     pub(super) fn ask_for_startup_states(&mut self) {
         let Some(states) = self.config.startup.states.take() else { return };
         let handle = self.loop_handle.clone();

@@ -1,8 +1,8 @@
 //! The attempts to subscribe to one master's fan-out.
 //!
-//! An attempt fails if the port is not forwarded, or if a load balancer sends the connection to another master than the one that
-//! holds the session. The first retries follow quickly, because a balancer soon picks the right master. The pause then doubles, so
-//! a closed port costs little.
+//! An attempt fails if the port is not forwarded, or if a load balancer sends the connection to
+//! another master than the one that holds the session. The first retries follow quickly, because a
+//! balancer soon picks the right master. The pause then doubles, so a closed port costs little.
 
 use crate::attach::jittered;
 use futures::FutureExt;
@@ -20,7 +20,8 @@ const PAUSE_FIRST: Duration = Duration::from_millis(50);
 /// The longest pause, which is how long a minion may take to notice that a firewall was opened.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// The number of failures at which the log warns. A balancer before three masters misses that often for 2 % of the sessions.
+/// The number of failures at which the log warns. A balancer before three masters misses that often
+/// for 2 % of the sessions.
 const FAILURES_UNTIL_WARNING: u32 = 10;
 
 /// A grant that has not been used yet.
@@ -29,7 +30,8 @@ pub(super) struct Subscription {
     master_key: PublicKey,
     io: Io,
     failures: u32,
-    /// The first failure. Later ones do not replace it, because every change is sent to all masters.
+    /// The first failure. Later ones do not replace it, because every change is sent to all
+    /// masters.
     error: Option<String>,
 }
 
@@ -62,8 +64,8 @@ impl Subscription {
 
     /// Draws the pause before the next attempt, or returns `None` before the first one.
     ///
-    /// The pause is random because minions that lost the same master would otherwise retry in the same order, and a round-robin
-    /// balancer would repeat the same wrong choice for each of them.
+    /// The pause is random because minions that lost the same master would otherwise retry in the
+    /// same order, and a round-robin balancer would repeat the same wrong choice for each of them.
     fn pause(&self) -> Option<Duration> {
         let doublings = self.failures.checked_sub(1)?;
         let longest = PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(doublings)).min(PAUSE_MAX);
@@ -71,7 +73,8 @@ impl Subscription {
         Some(jittered(longest, random))
     }
 
-    /// Records a failed attempt. `newest_key` is the fan-out's key, if it changed during the attempt.
+    /// Records a failed attempt. `newest_key` is the fan-out's key, if it changed during the
+    /// attempt.
     pub(super) fn handle_failure(&mut self, error: &TransportError, newest_key: Option<FanoutKey>) {
         if let Some(key) = newest_key {
             self.grant.key = key;

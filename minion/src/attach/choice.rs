@@ -4,11 +4,13 @@
 //!   same zone  ▶  same region  ▶  elsewhere, the lowest round trip first      and inside of each: weighted rendezvous hashing
 //! ```
 //!
-//! Rendezvous hashing gives each minion an order of masters of its own. All orders together share minions out by weight, and a
-//! master that comes or goes moves only the minions that it takes or had.
+//! Rendezvous hashing gives each minion an order of masters of its own. All orders together share
+//! minions out by weight, and a master that comes or goes moves only the minions that it takes or
+//! had.
 //!
-//! **Invariants.** Of two masters at most one is better than the other, so that no minion is sent back and forth. A round trip
-//! counts only where labels say nothing, and only if it is better by [`MARGIN`] and by a third: what lies between is noise.
+//! **Invariants.** Of two masters at most one is better than the other, so that no minion is sent
+//! back and forth. A round trip counts only where labels say nothing, and only if it is better by
+//! [`MARGIN`] and by a third: what lies between is noise.
 
 use saltern_wire::MasterId;
 use std::cmp::Reverse;
@@ -65,8 +67,10 @@ impl Home {
     /// How near `place` is.
     pub fn tier(&self, place: &Place) -> Tier {
         let is_region = !self.region.is_empty() && self.region == place.region;
-        // Zones are named within their region; where no regions are configured, a zone's name is enough.
-        let is_zone = !self.zone.is_empty() && self.zone == place.zone && self.region == place.region;
+        // Zones are named within their region; where no regions are configured, a zone's name is
+        // enough.
+        let is_zone =
+            !self.zone.is_empty() && self.zone == place.zone && self.region == place.region;
         match (is_zone, is_region) {
             (true, _) => Tier::Zone,
             (false, true) => Tier::Region,
@@ -107,7 +111,9 @@ impl Merit {
         if self.tier != other.tier {
             return self.tier < other.tier;
         }
-        if let (Tier::Elsewhere, Some(one), Some(two)) = (self.tier, self.round_trip, other.round_trip) {
+        if let (Tier::Elsewhere, Some(one), Some(two)) =
+            (self.tier, self.round_trip, other.round_trip)
+        {
             if is_nearer(one, two) {
                 return true;
             }
@@ -118,8 +124,8 @@ impl Merit {
         self.score > other.score
     }
 
-    /// For sorting many of them, the best first; `shortest` is the shortest round trip among them. One that was never measured
-    /// counts as near: it is tried, and measured.
+    /// For sorting many of them, the best first; `shortest` is the shortest round trip among them.
+    /// One that was never measured counts as near: it is tried, and measured.
     pub(super) fn rank(&self, shortest: Option<Duration>) -> (Tier, bool, Reverse<u64>) {
         let is_far = match (self.tier, self.round_trip, shortest) {
             (Tier::Elsewhere, Some(own), Some(shortest)) => is_nearer(shortest, own),
@@ -130,8 +136,9 @@ impl Merit {
     }
 }
 
-/// Weighted rendezvous hashing: the master with the highest score is this minion's own. `weight / -ln(u)` with `u` drawn
-/// evenly from the two names shares minions out in proportion to the weights (Schindelhauer and Schomaker, SPAA 2005).
+/// Weighted rendezvous hashing: the master with the highest score is this minion's own.
+/// `weight / -ln(u)` with `u` drawn evenly from the two names shares minions out in proportion to
+/// the weights (Schindelhauer and Schomaker, SPAA 2005).
 pub(super) fn score(minion: &str, master: &str, weight: u32) -> f64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(minion.as_bytes());
@@ -176,7 +183,8 @@ mod tests {
     #[test]
     fn minions_are_shared_out_by_weight_and_only_those_of_a_new_master_move() {
         let own = |minion: usize, masters: &[(&str, u32)]| {
-            let score = |(name, weight): &(&str, u32)| score(&format!("web-{minion}"), name, *weight);
+            let score =
+                |(name, weight): &(&str, u32)| score(&format!("web-{minion}"), name, *weight);
             let best = masters.iter().max_by(|one, other| score(one).total_cmp(&score(other)));
             best.expect("some").0.to_owned()
         };
@@ -200,10 +208,13 @@ mod tests {
         // A build that drew another order would move a whole fleet when it is installed.
         let order = |minion: &str| {
             let mut masters = ["m1:4506", "m2:4506", "m3:4506", "m4:4506"];
-            masters.sort_by(|one, other| score(minion, other, 100).total_cmp(&score(minion, one, 100)));
+            masters.sort_by(|one, other| {
+                score(minion, other, 100).total_cmp(&score(minion, one, 100))
+            });
             masters.map(|name| name.as_bytes()[1] - b'0')
         };
-        let orders: Vec<[u8; 4]> = ["web-1", "web-2", "db.example", "x"].into_iter().map(order).collect();
+        let orders: Vec<[u8; 4]> =
+            ["web-1", "web-2", "db.example", "x"].into_iter().map(order).collect();
         assert_eq!(orders, GOLDEN_ORDERS);
     }
 
@@ -211,31 +222,55 @@ mod tests {
 
     #[test]
     fn of_two_masters_at_most_one_is_better() {
-        let round_trips = [None, Some(1), Some(9), Some(11), Some(20), Some(29), Some(31), Some(200)];
+        let round_trips =
+            [None, Some(1), Some(9), Some(11), Some(20), Some(29), Some(31), Some(200)];
         let mut all = Vec::new();
         for tier in [Tier::Zone, Tier::Region, Tier::Elsewhere] {
             for round_trip in round_trips {
                 for score in [1.0, 2.0, 3.0] {
-                    all.push(Merit { tier, round_trip: round_trip.map(Duration::from_millis), score });
+                    all.push(Merit {
+                        tier,
+                        round_trip: round_trip.map(Duration::from_millis),
+                        score,
+                    });
                 }
             }
         }
         for one in &all {
             for other in &all {
-                assert!(!(one.is_better_than(other) && other.is_better_than(one)), "{one:?} {other:?}");
-                assert!(one.tier <= other.tier || !one.is_better_than(other), "further away: {one:?} {other:?}");
+                assert!(
+                    !(one.is_better_than(other) && other.is_better_than(one)),
+                    "{one:?} {other:?}"
+                );
+                assert!(
+                    one.tier <= other.tier || !one.is_better_than(other),
+                    "further away: {one:?} {other:?}"
+                );
             }
         }
     }
 
     #[test]
     fn a_round_trip_is_worth_a_move_only_beyond_noise() {
-        let merit = |ms, score| Merit { tier: Tier::Elsewhere, round_trip: Some(Duration::from_millis(ms)), score };
+        let merit = |ms, score| Merit {
+            tier: Tier::Elsewhere,
+            round_trip: Some(Duration::from_millis(ms)),
+            score,
+        };
         // The one with the shorter round trip has the lower score throughout.
-        for (fast, slow, better) in
-            [(1, 10, false), (1, 11, true), (20, 30, false), (19, 30, true), (100, 140, false), (90, 140, true)]
-        {
-            assert_eq!(merit(fast, 1.0).is_better_than(&merit(slow, 2.0)), better, "{fast} ms for {slow} ms");
+        for (fast, slow, better) in [
+            (1, 10, false),
+            (1, 11, true),
+            (20, 30, false),
+            (19, 30, true),
+            (100, 140, false),
+            (90, 140, true),
+        ] {
+            assert_eq!(
+                merit(fast, 1.0).is_better_than(&merit(slow, 2.0)),
+                better,
+                "{fast} ms for {slow} ms"
+            );
         }
     }
 }

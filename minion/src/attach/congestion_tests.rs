@@ -10,7 +10,8 @@ const PATIENCE: Patience = Patience {
     no_quorum: Duration::from_secs(7),
 };
 
-/// Calls `each_second` with a subscribed session that gets no pong and no keepalive. Returns when and why it is given up.
+/// Calls `each_second` with a subscribed session that gets no pong and no keepalive. Returns when
+/// and why it is given up.
 fn given_up(each_second: impl Fn(&mut Vitals, Duration)) -> (u64, String) {
     let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
     vitals.handle_subscribed(Duration::ZERO);

@@ -7,10 +7,11 @@
 //!   vitals       one attached master's signs of life: pongs on the session, keepalives on the fan-out, quorum
 //! ```
 //!
-//! **Invariants.** The first failure of a master costs no waiting: the next one is tried at once. Only a master that fails
-//! repeatedly is left alone for a while, at most [`BACKOFF_MAX`], with full jitter. A master that said how long to stay away
-//! is obeyed. One that lives and is of no use (no quorum, no word about our key, no fan-out, every call refused) is left for
-//! one that may be better, and kept if there is none.
+//! **Invariants.** The first failure of a master costs no waiting: the next one is tried at once.
+//! Only a master that fails repeatedly is left alone for a while, at most [`BACKOFF_MAX`], with
+//! full jitter. A master that said how long to stay away is obeyed. One that lives and is of no use
+//! (no quorum, no word about our key, no fan-out, every call refused) is left for one that may be
+//! better, and kept if there is none.
 
 mod candidates;
 mod choice;

@@ -1,7 +1,8 @@
 //! Which masters an address leads to.
 //!
-//! The master list names each master's own address, which a minion behind NAT or a proxy cannot reach. So the minion also remembers
-//! which master proved itself at each address that it dialled. An address at which several masters have answered is a load balancer.
+//! The master list names each master's own address, which a minion behind NAT or a proxy cannot
+//! reach. So the minion also remembers which master proved itself at each address that it dialled.
+//! An address at which several masters have answered is a load balancer.
 
 use saltern_wire::MasterId;
 use saltern_wire::codec::Encoded;
@@ -9,7 +10,8 @@ use saltern_wire::io::Address;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The masters that have answered at each address, as the data directory keeps them across restarts.
+/// The masters that have answered at each address, as the data directory keeps them across
+/// restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routes {
     pub(super) answered: BTreeMap<Address, BTreeSet<MasterId>>,
@@ -33,13 +35,15 @@ pub(super) struct Route {
 pub(super) enum Prospect {
     /// That master has answered there, and no other.
     Proven,
-    /// The master list names it, and nothing suggests that the master list's addresses are unreachable.
+    /// The master list names it, and nothing suggests that the master list's addresses are
+    /// unreachable.
     Listed,
     /// It is configured and has not been tried.
     Untried,
     /// It is a load balancer, which leads to that master sooner or later.
     Balancer,
-    /// It is configured, and only one other master has answered there so far. It may still be a load balancer.
+    /// It is configured, and only one other master has answered there so far. It may still be a
+    /// load balancer.
     PossibleBalancer,
     /// No master has ever answered there, and a dial has failed or will probably time out.
     Doubtful,
@@ -60,7 +64,8 @@ impl Route {
         self.masters().count() > 1
     }
 
-    /// Rates this address as a way to `master`, or returns `None` if it is another master's own address.
+    /// Rates this address as a way to `master`, or returns `None` if it is another master's own
+    /// address.
     ///
     /// `is_doubtful` says that a dial has failed or will probably time out.
     pub(super) fn prospect(&self, master: MasterId, is_doubtful: bool) -> Option<Prospect> {

@@ -49,7 +49,8 @@ fn record(id: u64, host: &str, region: &str, zone: &str) -> MasterRecord {
     let name = host.to_owned();
     let public_key = identity.public_key();
     let cluster = ClusterId::from_bytes([7; 16]);
-    let certificate = Certificate { cluster, master, name: name.clone(), public_key, generation: 1 };
+    let certificate =
+        Certificate { cluster, master, name: name.clone(), public_key, generation: 1 };
     let at = |port| Address::new(host, port);
     MasterRecord {
         id: master,
@@ -65,19 +66,24 @@ fn record(id: u64, host: &str, region: &str, zone: &str) -> MasterRecord {
     }
 }
 
-/// A minion in zone `eu/a` of a cluster with masters 1 and 2 there, 3 in the next zone, and 4 and 5 overseas.
+/// A minion in zone `eu/a` of a cluster with masters 1 and 2 there, 3 in the next zone, and 4 and 5
+/// overseas.
 fn at_home(minion: &str) -> Candidates {
     let home = Home { region: "eu".into(), zone: "a".into() };
     let mut candidates = Candidates::new(MinionId::new(minion).expect("an id"), home, &[]);
     let masters = [("eu", "a"), ("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b")];
-    let records: Vec<MasterRecord> =
-        (1..).zip(masters).map(|(id, (region, zone))| record(id, &format!("m{id}"), region, zone)).collect();
+    let records: Vec<MasterRecord> = (1..)
+        .zip(masters)
+        .map(|(id, (region, zone))| record(id, &format!("m{id}"), region, zone))
+        .collect();
     candidates.handle_master_list(records.iter());
     candidates
 }
 
 fn standby(candidates: &Candidates, primary: u64, at: u64) -> Option<(u64, bool)> {
-    candidates.standby(MasterId(primary), false, seconds(at)).map(|wanted| (wanted.master.0, wanted.preferred))
+    candidates
+        .standby(MasterId(primary), false, seconds(at))
+        .map(|wanted| (wanted.master.0, wanted.preferred))
 }
 
 #[test]
@@ -98,13 +104,22 @@ fn the_nearest_master_comes_first_and_failures_lead_further_away() {
 #[test]
 fn a_standby_session_waits_in_another_failure_domain() {
     let candidates = at_home("web-1");
-    let own = if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
+    let own =
+        if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
     assert_eq!(standby(&candidates, own, 1), Some((3, false)), "the other zone of the region");
-    assert_eq!(standby(&candidates, 3 - own, 1), Some((own, true)), "its own master in its zone is better");
+    assert_eq!(
+        standby(&candidates, 3 - own, 1),
+        Some((own, true)),
+        "its own master in its zone is better"
+    );
     assert_eq!(standby(&candidates, 3, 1), Some((own, true)), "from the other zone back home");
     assert_eq!(standby(&candidates, 4, 1), Some((own, true)));
     let stays = candidates.standby(MasterId(4), true, seconds(1)).expect("another").master;
-    assert_eq!(stays, MasterId(5), "sent there by an operator, it looks for no better one: another zone over there");
+    assert_eq!(
+        stays,
+        MasterId(5),
+        "sent there by an operator, it looks for no better one: another zone over there"
+    );
     assert_eq!(
         candidates.standby(MasterId(9), false, seconds(1)).map(|wanted| wanted.preferred),
         Some(true),
@@ -115,7 +130,8 @@ fn a_standby_session_waits_in_another_failure_domain() {
 #[test]
 fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
     let mut candidates = at_home("web-1");
-    let own = if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
+    let own =
+        if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
     let third = MasterId(3);
     candidates.handle_standby_failure(third, Duration::ZERO, seconds(1), 0);
     let (next, _) = standby(&candidates, own, 1).expect("another");
@@ -130,18 +146,30 @@ fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
 
 #[test]
 fn where_labels_say_nothing_the_shortest_round_trip_does() {
-    let mut candidates = Candidates::new(MinionId::new("web-1").expect("an id"), Home::default(), &[]);
-    candidates.handle_master_list([record(1, "m1", "", ""), record(2, "m2", "", ""), record(3, "m3", "", "")].iter());
+    let mut candidates =
+        Candidates::new(MinionId::new("web-1").expect("an id"), Home::default(), &[]);
+    candidates.handle_master_list(
+        [record(1, "m1", "", ""), record(2, "m2", "", ""), record(3, "m3", "", "")].iter(),
+    );
     let measure = |candidates: &mut Candidates, master, ms| {
-        (0..8).for_each(|_| candidates.handle_round_trip(MasterId(master), Duration::from_millis(ms), seconds(0)));
+        (0..8).for_each(|_| {
+            candidates.handle_round_trip(MasterId(master), Duration::from_millis(ms), seconds(0))
+        });
     };
     measure(&mut candidates, 1, 80);
     measure(&mut candidates, 2, 30);
     measure(&mut candidates, 3, 45);
-    assert_eq!(candidates.choose(seconds(1)).map(|choice| choice.address.host().to_owned()), Some("m2".into()));
+    assert_eq!(
+        candidates.choose(seconds(1)).map(|choice| choice.address.host().to_owned()),
+        Some("m2".into())
+    );
     assert_eq!(standby(&candidates, 1, 1), Some((2, true)));
-    assert!(!standby(&candidates, 2, 1).expect("another").1, "no master is better than the nearest");
-    // What is 5 ms better is noise: this minion's own order decides, and the better one stays the better one.
+    assert!(
+        !standby(&candidates, 2, 1).expect("another").1,
+        "no master is better than the nearest"
+    );
+    // What is 5 ms better is noise: this minion's own order decides, and the better one stays the
+    // better one.
     measure(&mut candidates, 3, 25);
     let one = standby(&candidates, 2, 1);
     let other = standby(&candidates, 3, 1);
@@ -151,7 +179,8 @@ fn where_labels_say_nothing_the_shortest_round_trip_does() {
     assert_eq!(standby(&candidates, 1, 1).map(|(_, preferred)| preferred), Some(true));
 }
 
-/// Most minions that a new master called home left it again, for good: it was busy with all of them when they measured it.
+/// Most minions that a new master called home left it again, for good: it was busy with all of them
+/// when they measured it.
 #[test]
 fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
     let masters = [record(1, "m1", "", ""), record(2, "m2", "", "")];
@@ -160,14 +189,21 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
         candidates.handle_master_list(masters.iter());
         candidates
     });
-    let mut candidates = fleet.into_iter().find(|own| standby(own, 1, 0) == Some((2, true))).expect("every second one");
+    let mut candidates = fleet
+        .into_iter()
+        .find(|own| standby(own, 1, 0) == Some((2, true)))
+        .expect("every second one");
     let near = Duration::from_millis(1);
     let busy = Duration::from_millis(90);
     (0..8).for_each(|at| candidates.handle_round_trip(MasterId(1), near, seconds(at)));
     (8..10).for_each(|at| candidates.handle_round_trip(MasterId(2), busy, seconds(at)));
     assert_eq!(standby(&candidates, 1, 10), Some((2, true)), "too few answers to tell");
     candidates.handle_round_trip(MasterId(2), busy, seconds(10));
-    assert_eq!(standby(&candidates, 1, 10), Some((2, false)), "it is far away, or busy all the time");
+    assert_eq!(
+        standby(&candidates, 1, 10),
+        Some((2, false)),
+        "it is far away, or busy all the time"
+    );
     candidates.handle_round_trip(MasterId(1), near, seconds(700));
     assert_eq!(standby(&candidates, 1, 700), Some((2, true)), "worth another look");
 }
@@ -189,21 +225,28 @@ fn no_minion_is_sent_back_and_forth() {
 
 #[test]
 fn a_master_that_others_call_dead_has_one_more_chance() {
-    for (answers, slot, gone_by) in [(true, 0, None), (false, 0, Some(1_000)), (false, 3_000, Some(3_000))] {
+    for (answers, slot, gone_by) in
+        [(true, 0, None), (false, 0, Some(1_000)), (false, 3_000, Some(3_000))]
+    {
         let mut vitals = vitals();
         vitals.handle_doubt(Duration::from_millis(slot), seconds(1));
         let Pulse::Ping(asked) = vitals.poll(seconds(1)) else { panic!("it is asked at once") };
-        let gone = (0..80).map(|tenths| seconds(1) + Duration::from_millis(tenths * 100)).find(|now| {
-            let pulse = vitals.poll(*now);
-            if answers {
-                vitals.handle_pong(asked, true, *now);
-                if let Pulse::Ping(sequence) = pulse {
-                    vitals.handle_pong(sequence, true, *now);
+        let gone =
+            (0..80).map(|tenths| seconds(1) + Duration::from_millis(tenths * 100)).find(|now| {
+                let pulse = vitals.poll(*now);
+                if answers {
+                    vitals.handle_pong(asked, true, *now);
+                    if let Pulse::Ping(sequence) = pulse {
+                        vitals.handle_pong(sequence, true, *now);
+                    }
                 }
-            }
-            matches!(pulse, Pulse::Gone(_))
-        });
-        assert_eq!(gone, gone_by.map(|ms| seconds(1) + Duration::from_millis(ms)), "answers: {answers}, slot {slot}");
+                matches!(pulse, Pulse::Gone(_))
+            });
+        assert_eq!(
+            gone,
+            gone_by.map(|ms| seconds(1) + Duration::from_millis(ms)),
+            "answers: {answers}, slot {slot}"
+        );
     }
 }
 
@@ -261,7 +304,8 @@ fn the_first_failure_costs_no_waiting() {
 
 #[test]
 fn a_long_session_wipes_out_old_failures() {
-    let mut candidates = Candidates::new(MinionId::new("m").expect("an id"), Home::default(), &addresses()[..1]);
+    let mut candidates =
+        Candidates::new(MinionId::new("m").expect("an id"), Home::default(), &addresses()[..1]);
     for _ in 0..10 {
         candidates.handle_failure(&addresses()[0], Duration::ZERO, seconds(1), u64::MAX);
     }
@@ -310,7 +354,11 @@ fn gone_at(mut vitals: Vitals) -> Option<Duration> {
 
 #[test]
 fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
-    assert_eq!(gone_at(Vitals::new(PATIENCE, seconds(0))), Some(KEY_STATUS_WITHIN), "it says nothing of our key");
+    assert_eq!(
+        gone_at(Vitals::new(PATIENCE, seconds(0))),
+        Some(KEY_STATUS_WITHIN),
+        "it says nothing of our key"
+    );
     let mut accepted = Vitals::new(PATIENCE, seconds(0));
     accepted.handle_key_status(true, seconds(1));
     assert_eq!(gone_at(accepted), Some(seconds(1) + SUBSCRIBE_WITHIN), "it does not let us listen");
@@ -340,7 +388,10 @@ fn a_silent_session_is_noticed() {
 fn a_master_that_says_other_things_lives() {
     let mut vitals = vitals();
     for at in 1..60 {
-        assert!(!matches!(vitals.poll(seconds(at)), Pulse::Gone(_)), "its answers to returns came until {at} s");
+        assert!(
+            !matches!(vitals.poll(seconds(at)), Pulse::Gone(_)),
+            "its answers to returns came until {at} s"
+        );
         vitals.handle_heard(seconds(at));
     }
     let gone = (60..90).find(|at| matches!(vitals.poll(seconds(*at)), Pulse::Gone(_)));
@@ -353,7 +404,9 @@ fn a_slow_link_is_not_a_dead_one() {
     for at in 1..60 {
         match vitals.poll(seconds(at)) {
             Pulse::Gone(reason) => panic!("{reason} at {at}"),
-            Pulse::Ping(sequence) if sequence > 2 => drop(vitals.handle_pong(sequence - 2, true, seconds(at))),
+            Pulse::Ping(sequence) if sequence > 2 => {
+                drop(vitals.handle_pong(sequence - 2, true, seconds(at)))
+            }
             Pulse::Ping(_) | Pulse::Fine | Pulse::NoQuorum(_) => {}
         }
     }
@@ -404,7 +457,11 @@ fn a_busy_minion_pings_now_and_then() {
             pings.push(at);
         }
     }
-    assert_eq!(pings, [2, 10, 18, 26, 34, 42, 50, 58], "the first one, and then what the round trip is measured by");
+    assert_eq!(
+        pings,
+        [2, 10, 18, 26, 34, 42, 50, 58],
+        "the first one, and then what the round trip is measured by"
+    );
     assert_eq!(vitals.poll(seconds(62)), Pulse::Ping(9), "an interval after the last word");
 }
 
@@ -426,9 +483,21 @@ fn pings_wait_for_keepalives_but_not_for_ever() {
         }
         pings
     };
-    assert_eq!(pings(5, seconds(2))[..8], [2, 4, 7, 9, 12, 14, 17, 19], "two seconds after each sign of life");
-    assert_eq!(pings(1, seconds(2))[..5], [2, 6, 10, 14, 18], "a fan-out that never rests says nothing of the session");
-    assert_eq!(pings(1, seconds(10)), [10, 25], "a master drops a session that says nothing for 20 s");
+    assert_eq!(
+        pings(5, seconds(2))[..8],
+        [2, 4, 7, 9, 12, 14, 17, 19],
+        "two seconds after each sign of life"
+    );
+    assert_eq!(
+        pings(1, seconds(2))[..5],
+        [2, 6, 10, 14, 18],
+        "a fan-out that never rests says nothing of the session"
+    );
+    assert_eq!(
+        pings(1, seconds(10)),
+        [10, 25],
+        "a master drops a session that says nothing for 20 s"
+    );
 }
 
 #[test]
@@ -472,9 +541,18 @@ fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
     let other = candidates.choose(at(1_600)).expect("another");
     assert!(other.address != first && other.at == at(1_600), "that is too long: {other:?}");
     for address in addresses().iter().filter(|address| **address != first) {
-        candidates.handle_slot(address, Slot { wait_ms: 20_000, ticket: None }, at(1_700), u64::MAX);
+        candidates.handle_slot(
+            address,
+            Slot { wait_ms: 20_000, ticket: None },
+            at(1_700),
+            u64::MAX,
+        );
     }
-    assert_eq!(candidates.choose(at(1_700)), Some(Choice { address: first.clone(), at: at(21_600) }), "it expects us");
+    assert_eq!(
+        candidates.choose(at(1_700)),
+        Some(Choice { address: first.clone(), at: at(21_600) }),
+        "it expects us"
+    );
     // A slot is no failure: the first one after it costs no waiting.
     candidates.take_ticket(&first);
     candidates.handle_failure(&first, Duration::ZERO, at(21_700), u64::MAX);
@@ -485,9 +563,15 @@ fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
 fn a_master_says_while_it_lives_how_its_minions_spread_when_it_dies() {
     let mut vitals = Vitals::new(PATIENCE, seconds(0));
     assert_eq!(vitals.window(), Duration::ZERO, "nothing unless it says so");
-    vitals.handle_keepalive(&Keepalive { reconnect_window_ms: 1_500, ..keepalive(5_000, true) }, seconds(1));
+    vitals.handle_keepalive(
+        &Keepalive { reconnect_window_ms: 1_500, ..keepalive(5_000, true) },
+        seconds(1),
+    );
     assert_eq!(vitals.window(), Duration::from_millis(1_500));
-    vitals.handle_keepalive(&Keepalive { reconnect_window_ms: u64::MAX, ..keepalive(5_000, true) }, seconds(2));
+    vitals.handle_keepalive(
+        &Keepalive { reconnect_window_ms: u64::MAX, ..keepalive(5_000, true) },
+        seconds(2),
+    );
     assert_eq!(vitals.window(), WINDOW_MAX, "a mistake costs no more");
     vitals.handle_keepalive(&keepalive(5_000, true), seconds(3));
     assert_eq!(vitals.window(), Duration::ZERO, "the newest word counts");

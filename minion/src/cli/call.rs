@@ -1,4 +1,5 @@
-//! `saltern-minion call`: one function, here and now, with files and pillar from the masters or from directories of this host.
+//! `saltern-minion call`: one function, here and now, with files and pillar from the masters or
+//! from directories of this host.
 
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs, nested, run_once, start_logging};
 use crate::dir::Directory;
@@ -58,12 +59,19 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text")?;
     let config = args.settings.load()?;
     let call = Invocation::from_words(&args.function, &args.arguments);
-    let call = call.map_err(|error| MinionCliError { line: error.to_string(), code: EXIT_USAGE })?;
+    let call =
+        call.map_err(|error| MinionCliError { line: error.to_string(), code: EXIT_USAGE })?;
     let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
     // A user who may not read the data directory sees the grains without those set by hand.
     let set = dir.grains().unwrap_or_default();
-    let id = dir.id().ok().flatten().filter(|_| config.id_is_hostname).unwrap_or_else(|| config.id.clone());
-    let grains = Arc::new(grains::merged(&id, &grains::facts_with_tree(&dir), &config.grains, &set));
+    let id = dir
+        .id()
+        .ok()
+        .flatten()
+        .filter(|_| config.id_is_hostname)
+        .unwrap_or_else(|| config.id.clone());
+    let grains =
+        Arc::new(grains::merged(&id, &grains::facts_with_tree(&dir), &config.grains, &set));
     let context = Context {
         id,
         grains,
@@ -73,12 +81,18 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     };
     let mut settings = config.states;
     let mut site = Site::local(config.data_dir);
-    if args.local || config.masters.is_empty() || !args.file_root.is_empty() || !args.pillar_root.is_empty() {
+    if args.local
+        || config.masters.is_empty()
+        || !args.file_root.is_empty()
+        || !args.pillar_root.is_empty()
+    {
         settings.local = true;
     } else {
         site.masters = Some(Arc::new(Socket::of_running(&site.data_dir)));
     }
-    for (given, roots) in [(args.file_root, &mut settings.file_roots), (args.pillar_root, &mut settings.pillar_roots)] {
+    for (given, roots) in
+        [(args.file_root, &mut settings.file_roots), (args.pillar_root, &mut settings.pillar_roots)]
+    {
         if !given.is_empty() {
             *roots = vec![(BASE.into(), given)];
         }
@@ -93,7 +107,8 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     Ok(own.unwrap_or(u8::from(!outcome.success)).into())
 }
 
-/// Commands run in process groups of their own, which Ctrl-C does not reach: dropping `work` ends them.
+/// Commands run in process groups of their own, which Ctrl-C does not reach: dropping `work` ends
+/// them.
 async fn unless_signalled(work: impl Future<Output = Outcome>) -> Result<Outcome, MinionCliError> {
     let mut interrupt = signal(SignalKind::interrupt()).map_err(MinionCliError::other)?;
     let mut term = signal(SignalKind::terminate()).map_err(MinionCliError::other)?;

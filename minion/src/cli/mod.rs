@@ -1,8 +1,8 @@
 //! The command line of `saltern-minion`.
 //!
-//! Exit codes: 0 success · 1 a function failed · 64 the command line is wrong · 70 a fault of the minion itself ·
-//! 75 the host has no name yet · 78 the configuration or the data directory is wrong.
-//! Every error is one line on standard error.
+//! Exit codes: 0 success · 1 a function failed · 64 the command line is wrong · 70 a fault of the
+//! minion itself · 75 the host has no name yet · 78 the configuration or the data directory is
+//! wrong. Every error is one line on standard error.
 
 mod call;
 mod nested;
@@ -44,7 +44,8 @@ const EXIT_TEMPORARY: u8 = 75;
 /// sysexits.h: something is configured wrong.
 const EXIT_CONFIG: u8 = 78;
 
-/// Threads for functions that block. They live while they are needed only; a minion at rest has none.
+/// Threads for functions that block. They live while they are needed only; a minion at rest has
+/// none.
 const BLOCKING_THREADS_MAX: usize = 8;
 
 /// The minion of Saltern: takes jobs from any master of its cluster.
@@ -116,9 +117,12 @@ impl SettingsArgs {
             ..MinionKeys::default()
         };
         // A name that is no UTF-8 is none of ours.
-        let environment = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
-        let environment = environment.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
-        load(Flags { config: self.config, keys }, environment, &grains::hostname()).map_err(MinionCliError::config)
+        let environment =
+            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+        let environment =
+            environment.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
+        load(Flags { config: self.config, keys }, environment, &grains::hostname())
+            .map_err(MinionCliError::config)
     }
 }
 
@@ -152,7 +156,9 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Command::Run { settings } => settings.load().and_then(run),
         Command::Call(arguments) => call::run(arguments),
         Command::Tree(arguments) => tree::run(arguments),
-        Command::Fingerprint { settings } => settings.load().and_then(|config| fingerprint(&config)),
+        Command::Fingerprint { settings } => {
+            settings.load().and_then(|config| fingerprint(&config))
+        }
         Command::Supervise { data_dir } => supervise_here(data_dir),
     };
     match result {
@@ -168,11 +174,15 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 /// One thread runs the whole minion: a handful of tasks that wait.
 fn runtime() -> Result<tokio::runtime::Runtime, MinionCliError> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.enable_all().max_blocking_threads(BLOCKING_THREADS_MAX).thread_keep_alive(Duration::from_secs(2));
+    builder
+        .enable_all()
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .thread_keep_alive(Duration::from_secs(2));
     builder.build().map_err(MinionCliError::other)
 }
 
-/// Runs one call or job. If that was stopped, its thread may finish the file that it writes, but not a template's long loop.
+/// Runs one call or job. If that was stopped, its thread may finish the file that it writes, but
+/// not a template's long loop.
 fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
     let runtime = runtime()?;
     let result = runtime.block_on(work);
@@ -182,14 +192,21 @@ fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
 
 fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
     use std::io::IsTerminal;
-    let filter = EnvFilter::try_new(level)
-        .map_err(|error| MinionCliError::config(format!("log_level {level:?} is neither a level nor a filter: {error}")))?;
+    let filter = EnvFilter::try_new(level).map_err(|error| {
+        MinionCliError::config(format!(
+            "log_level {level:?} is neither a level nor a filter: {error}"
+        ))
+    })?;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let subscriber = subscriber.with_target(false);
     match format {
         "text" => subscriber.with_ansi(std::io::stderr().is_terminal()).init(),
         "json" => subscriber.json().flatten_event(true).with_span_list(false).init(),
-        other => return Err(MinionCliError::config(format!("log_format {other:?} is neither text nor json"))),
+        other => {
+            return Err(MinionCliError::config(format!(
+                "log_format {other:?} is neither text nor json"
+            )));
+        }
     }
     Ok(())
 }
@@ -197,11 +214,13 @@ fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
 /// Whether `id` is what hosts are called before they have a name.
 fn is_placeholder(id: &MinionId) -> bool {
     let host = id.as_str().split('.').next().unwrap_or_default().trim_matches('-');
-    matches!(host, "localhost" | "localhost4" | "localhost6" | "ip6-localhost" | "ip6-loopback" | "none")
-        || id
-            .as_str()
-            .parse::<std::net::Ipv4Addr>()
-            .is_ok_and(|address| address.is_loopback() || address.is_unspecified())
+    matches!(
+        host,
+        "localhost" | "localhost4" | "localhost6" | "ip6-localhost" | "ip6-loopback" | "none"
+    ) || id
+        .as_str()
+        .parse::<std::net::Ipv4Addr>()
+        .is_ok_and(|address| address.is_loopback() || address.is_unspecified())
 }
 
 /// The id to run under: the configured one, else the one of the last run, else the host's name.
@@ -210,9 +229,14 @@ fn settle_id(config: &Config) -> Result<MinionId, MinionCliError> {
     let kept = if config.id_is_hostname { dir.id().map_err(MinionCliError::config)? } else { None };
     let id = kept.unwrap_or_else(|| config.id.clone());
     if is_placeholder(&id) {
-        let line = format!("{id} is the default name of an unnamed host: give this host a name, or set `id`");
+        let line = format!(
+            "{id} is the default name of an unnamed host: give this host a name, or set `id`"
+        );
         // The host's name may only be late, so systemd is to try again.
-        return Err(MinionCliError { line, code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG } });
+        return Err(MinionCliError {
+            line,
+            code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG },
+        });
     }
     dir.keep_id(&id).map_err(MinionCliError::config)?;
     Ok(id)
@@ -230,7 +254,8 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
     config.id = settle_id(&config)?;
     let runtime = runtime()?;
     let result = runtime.block_on(serve(config));
-    // A function that hangs in the kernel must not hold up the end; nothing that has to be kept is in such a thread.
+    // A function that hangs in the kernel must not hold up the end; nothing that has to be kept is
+    // in such a thread.
     runtime.shutdown_background();
     result
 }
@@ -238,7 +263,10 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
 async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
     let mut stop_signals = StopSignals::listen().map_err(MinionCliError::other)?;
     signals::log_user_signals().map_err(MinionCliError::other)?;
-    let limits = ConnectionLimits { congestion: config.tcp_congestion.clone(), ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        congestion: config.tcp_congestion.clone(),
+        ..ConnectionLimits::default()
+    };
     let io = Io {
         transport: Arc::new(ZmqTransport::new(limits).map_err(MinionCliError::other)?),
         clock: Arc::new(SystemClock::new()),
@@ -259,7 +287,8 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         () = stop_signals.next() => {}
         () = saltern_states::masters::serve(&data_dir, agent.relay()) => {}
         never = watchdog::feed(&agent) => match never {},
-        // A process without its loop would look alive and take no job; exit, so that the service manager restarts it.
+        // A process without its loop would look alive and take no job; exit, so that the service
+        // manager restarts it.
         () = agent.ended() => {
             return Err(MinionCliError { line: "the agent's loop ended with an internal error".into(), code: EXIT_SOFTWARE });
         }
@@ -274,7 +303,8 @@ fn fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
     let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
     let known = dir.has_identity().map_err(MinionCliError::config)?;
     // The key is made here if need be, but not while a minion may be making it.
-    let _lock = if known { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };
+    let _lock =
+        if known { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };
     let identity = dir.identity(&SystemEntropy).map_err(MinionCliError::config)?;
     println!("{}", identity.public_key().fingerprint());
     Ok(ExitCode::SUCCESS)

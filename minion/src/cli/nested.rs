@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn prints_as_salt_does() {
         let value = json!({"pid": 7, "stderr": "", "list": ["a", true], "text": "x\ny"});
-        let expect = "    ----------\n    pid:\n        7\n    stderr:\n    list:\n        - a\n        - True\n    text:\n        x\n        y";
+        let expect = "    ----------\n    pid:\n        7\n    stderr:\n    list:\n        - a\n        - \
+             True\n    text:\n        x\n        y";
         assert_eq!(render(&value, 4), expect);
         assert_eq!(render(&json!(true), 4), "    True");
     }

@@ -342,7 +342,8 @@ impl Schema for MinionKeys {
         // preserves how numbers are written, so that the version 3.10 does not become 3.1.
         let document = from_yaml(text)?;
         keys.grains = document["grains"].as_object().cloned();
-        keys.mine_functions = document.get("mine_functions").filter(|value| !value.is_null()).cloned();
+        keys.mine_functions =
+            document.get("mine_functions").filter(|value| !value.is_null()).cloned();
         Ok(keys)
     }
 

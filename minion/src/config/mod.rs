@@ -31,11 +31,13 @@ pub const SESSION_PORT_DEFAULT: u16 = 4506;
 pub struct Config {
     /// The name it asks to be accepted under.
     pub id: MinionId,
-    /// Whether no id is configured, so that `id` is made of the host's name. One that the data directory keeps goes before that.
+    /// Whether no id is configured, so that `id` is made of the host's name. One that the data
+    /// directory keeps goes before that.
     pub id_is_hostname: bool,
     /// Masters to start from; the directory adds the others.
     pub masters: Vec<Address>,
-    /// The ports at which the minion reaches the masters' fan-outs, where they differ from the masters' own.
+    /// The ports at which the minion reaches the masters' fan-outs, where they differ from the
+    /// masters' own.
     pub publish_port: publish_port::PublishPort,
     /// SHA-256 of the cluster CA's public key; what every master has to prove.
     pub ca_fingerprint: Option<Fingerprint>,
@@ -47,14 +49,15 @@ pub struct Config {
     pub mine_interval: Option<Duration>,
     /// Grains set by the operator; they win over host facts.
     pub grains: Map,
-    /// Its region, named as the masters name theirs; empty if not configured. Masters of its own zone, then of its own region, come
-    /// first.
+    /// Its region, named as the masters name theirs; empty if not configured. Masters of its own
+    /// zone, then of its own region, come first.
     pub region: String,
     /// The zone that it stands in, likewise.
     pub zone: String,
     /// Whether it keeps a second session with another master.
     pub standby: bool,
-    /// How long after it attached the second session is opened, at most: minions that attach together spread over the second half.
+    /// How long after it attached the second session is opened, at most: minions that attach
+    /// together spread over the second half.
     pub standby_delay_max: Duration,
     /// How often the session is pinged.
     pub ping_interval: Duration,
@@ -100,20 +103,24 @@ pub struct MineFunction {
 }
 
 impl MineFunction {
-    /// Takes what says who may read the value out of the keyword arguments: no function is called with it.
+    /// Takes what says who may read the value out of the keyword arguments: no function is called
+    /// with it.
     pub fn take_readers(keywords: &mut Map) -> Result<Option<Target>, String> {
         let kind = keywords.shift_remove(ALLOW_KIND);
-        let Some(expression) = keywords.shift_remove(ALLOW).filter(|expression| !expression.is_null()) else {
+        let Some(expression) =
+            keywords.shift_remove(ALLOW).filter(|expression| !expression.is_null())
+        else {
             return Ok(None);
         };
         let kind = match kind.unwrap_or_default() {
             Value::Null => TargetKind::Glob,
-            named => named
-                .as_str()
-                .and_then(TargetKind::named)
-                .ok_or_else(|| format!("{ALLOW_KIND} {named} is none of glob, pcre, list, grain, compound"))?,
+            named => named.as_str().and_then(TargetKind::named).ok_or_else(|| {
+                format!("{ALLOW_KIND} {named} is none of glob, pcre, list, grain, compound")
+            })?,
         };
-        let Value::String(expression) = expression else { return Err(format!("{ALLOW} {expression} is no target")) };
+        let Value::String(expression) = expression else {
+            return Err(format!("{ALLOW} {expression} is no target"));
+        };
         let readers = Target { kind, expression };
         readers.stored_matcher(&mut Budget::full()).map_err(|error| format!("{ALLOW}: {error}"))?;
         Ok(Some(readers))
@@ -121,7 +128,8 @@ impl MineFunction {
 }
 
 impl Config {
-    /// All defaults for `id`, with no master. `saltern-minion run` needs at least masters and a fingerprint besides.
+    /// All defaults for `id`, with no master. `saltern-minion run` needs at least masters and a
+    /// fingerprint besides.
     pub fn new(id: MinionId) -> Self {
         Self {
             id,

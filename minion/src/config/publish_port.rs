@@ -1,4 +1,5 @@
-//! The setting `publish_port`: where a minion subscribes to the fan-out of a master that it reaches through forwarded ports.
+//! The setting `publish_port`: where a minion subscribes to the fan-out of a master that it reaches
+//! through forwarded ports.
 
 use super::SESSION_PORT_DEFAULT;
 use saltern_wire::Value;
@@ -20,22 +21,27 @@ pub enum PublishPort {
 impl PublishPort {
     /// Reads the setting: a port, or a mapping from addresses to ports.
     ///
-    /// Fails with a message for the operator if a port is not in 1 to 65535, or if an address is not among `masters`.
+    /// Fails with a message for the operator if a port is not in 1 to 65535, or if an address is
+    /// not among `masters`.
     pub fn parse(value: &Value, masters: &[Address]) -> Result<Self, String> {
         let Value::Object(entries) = value else { return parse_port(value).map(Self::Fixed) };
 
         let mut ports = BTreeMap::new();
         for (text, port) in entries {
-            let address = Address::parse(text, Some(SESSION_PORT_DEFAULT)).map_err(|error| error.to_string())?;
+            let address = Address::parse(text, Some(SESSION_PORT_DEFAULT))
+                .map_err(|error| error.to_string())?;
             if !masters.contains(&address) {
-                return Err(format!("{address} is not listed in `master`; write the address as it is written there"));
+                return Err(format!(
+                    "{address} is not listed in `master`; write the address as it is written there"
+                ));
             }
             ports.insert(address, parse_port(port)?);
         }
         Ok(Self::PerAddress(ports))
     }
 
-    /// Returns the fan-out's address for a session that was opened at `session` and whose master named `granted_port`.
+    /// Returns the fan-out's address for a session that was opened at `session` and whose master
+    /// named `granted_port`.
     ///
     /// The host is always the session's, because that one is known to be reachable.
     pub fn fanout_address(&self, session: &Address, granted_port: u16) -> Address {
@@ -51,6 +57,9 @@ impl PublishPort {
 fn parse_port(value: &Value) -> Result<u16, String> {
     let port = value.as_u64().and_then(|number| u16::try_from(number).ok());
     port.filter(|port| *port != 0).ok_or_else(|| {
-        format!("{value} is not a port; write a number from 1 to 65535, or a mapping such as {{'gw:14506': 14505}}")
+        format!(
+            "{value} is not a port; write a number from 1 to 65535, \
+             or a mapping such as {{'gw:14506': 14505}}"
+        )
     })
 }

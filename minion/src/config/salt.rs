@@ -20,7 +20,11 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
         bridge: keys.salt_bridge.unwrap_or(false),
         process: saltern_bridge::Settings {
             python: keys.salt_python.as_ref().map(PathBuf::from),
-            timeout_seconds: at_least("salt_bridge_timeout_seconds", seconds.unwrap_or(usual.timeout_seconds), 1)?,
+            timeout_seconds: at_least(
+                "salt_bridge_timeout_seconds",
+                seconds.unwrap_or(usual.timeout_seconds),
+                1,
+            )?,
             memory_mib: at_least("salt_bridge_memory_mib", mib.unwrap_or(usual.memory_mib), 256)?,
         },
         shadow: keys.shadow.unwrap_or(false),

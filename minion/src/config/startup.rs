@@ -1,4 +1,5 @@
-//! How a new machine brings itself up: what gets its key accepted, and which states it asks for when it starts.
+//! How a new machine brings itself up: what gets its key accepted, and which states it asks for
+//! when it starts.
 
 use super::keys::{MinionKeys, OneOrMany};
 use saltern_wire::enrolment::{PROOFS_MAX, Secret};
@@ -18,14 +19,18 @@ pub struct StartupSettings {
 impl StartupSettings {
     /// The error is a key and what is wrong with it.
     pub(super) fn of(keys: &MinionKeys) -> Result<Self, (&'static str, String)> {
-        let list = |list: &Option<OneOrMany>| list.as_ref().map(OneOrMany::texts).unwrap_or_default();
+        let list =
+            |list: &Option<OneOrMany>| list.as_ref().map(OneOrMany::texts).unwrap_or_default();
         let autosign_grains = list(&keys.autosign_grains);
         let names = list(&keys.sls_list);
         if autosign_grains.len() >= PROOFS_MAX {
             return Err(("autosign_grains", format!("name fewer than {PROOFS_MAX} grains")));
         }
-        let no_token = || ("enrolment_token", "it is sle_ and 64 hexadecimal digits; copy it whole".to_owned());
-        let token = keys.enrolment_token.as_ref().map(|text| Secret::of_token(text).ok_or_else(no_token));
+        let no_token = || {
+            ("enrolment_token", "it is sle_ and 64 hexadecimal digits; copy it whole".to_owned())
+        };
+        let token =
+            keys.enrolment_token.as_ref().map(|text| Secret::of_token(text).ok_or_else(no_token));
         let states = match (keys.startup_states.as_deref().unwrap_or_default(), &keys.top_file) {
             ("", _) => None,
             ("highstate", _) => Some(Startup::Highstate),

@@ -13,7 +13,9 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
     let local = match keys.file_client.as_deref() {
         None | Some("remote") => false,
         Some("local") => true,
-        Some(other) => return Err(("file_client", format!("{other:?} is neither local nor remote"))),
+        Some(other) => {
+            return Err(("file_client", format!("{other:?} is neither local nor remote")));
+        }
     };
     if let Some(root) = keys.state_root.as_ref().filter(|root| !root.starts_with('/')) {
         return Err(("state_root", format!("{root:?} is not an absolute path")));
@@ -34,9 +36,13 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("pillar_includes_override_sls", json!(keys.pillar_includes_override_sls)),
         ("pillar_raise_on_missing", json!(keys.pillar_raise_on_missing)),
     ];
-    let options = options.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.into(), value));
+    let options = options
+        .into_iter()
+        .filter(|(_, value)| !value.is_null())
+        .map(|(key, value)| (key.into(), value));
     let options = keys.salt_options.clone().into_iter().flatten().chain(options).collect();
-    let mut settings = StateSettings { local, options, salt: salt::settings(keys)?, ..StateSettings::default() };
+    let mut settings =
+        StateSettings { local, options, salt: salt::settings(keys)?, ..StateSettings::default() };
     settings.cache_bytes_max = keys.file_cache_bytes_max.unwrap_or(settings.cache_bytes_max);
     let trees = [
         ("file_roots", &keys.file_roots, &mut settings.file_roots),
@@ -44,15 +50,24 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
     ];
     for (key, written, roots) in trees {
         if let Some(written) = written {
-            *roots = written.iter().map(environment).collect::<Result<_, _>>().map_err(|cause| (key, cause))?;
+            *roots = written
+                .iter()
+                .map(environment)
+                .collect::<Result<_, _>>()
+                .map_err(|cause| (key, cause))?;
         }
     }
-    settings.file_link_targets = link_targets("file_link_targets", keys.file_link_targets.as_deref())?;
-    settings.pillar_link_targets = link_targets("pillar_link_targets", keys.pillar_link_targets.as_deref())?;
+    settings.file_link_targets =
+        link_targets("file_link_targets", keys.file_link_targets.as_deref())?;
+    settings.pillar_link_targets =
+        link_targets("pillar_link_targets", keys.pillar_link_targets.as_deref())?;
     Ok(settings)
 }
 
-fn link_targets(key: &'static str, written: Option<&[PathBuf]>) -> Result<Vec<PathBuf>, (&'static str, String)> {
+fn link_targets(
+    key: &'static str,
+    written: Option<&[PathBuf]>,
+) -> Result<Vec<PathBuf>, (&'static str, String)> {
     let targets = written.unwrap_or_default();
     match targets.iter().find(|target| target.is_relative()) {
         Some(target) => Err((key, format!("{target:?} is not an absolute path"))),

@@ -1,4 +1,5 @@
-//! What a minion does with a job that it is offered. Pure: no I/O, no clock; decisions come out as [`Action`]s.
+//! What a minion does with a job that it is offered. Pure: no I/O, no clock; decisions come out as
+//! [`Action`]s.
 //!
 //! ```text
 //!   offer ─ for me? ─ genuine? ─ in time? ─┬─ pure ──────────────▶ RunPure
@@ -8,10 +9,11 @@
 //!                                          └─ new ───────────────▶ Journal(Accepted), Start, Accept
 //! ```
 //!
-//! **Invariants.** A job starts only behind its own journal entry in the list of actions, and a jid that the ledger knows,
-//! or that is below its floor, never starts: any order of offers, through any master, before and after any restart, starts
-//! it once at most. The loop performs actions in order and stops a job's actions when its journal entry fails: the job is
-//! refused then, with the reason.
+//! **Invariants.** A job starts only behind its own journal entry in the list of actions, and a jid
+//! that the ledger knows, or that is below its floor, never starts: any order of offers, through
+//! any master, before and after any restart, starts it once at most. The loop performs actions in
+//! order and stops a job's actions when its journal entry fails: the job is refused then, with the
+//! reason.
 
 mod slot;
 
@@ -26,8 +28,9 @@ use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Value};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Pure jobs that were answered in this life of the process and are not run again when they are offered once more. A
-/// master offers a job again within its TTL; at a thousand pings a second this covers the default TTL.
+/// Pure jobs that were answered in this life of the process and are not run again when they are
+/// offered once more. A master offers a job again within its TTL; at a thousand pings a second this
+/// covers the default TTL.
 const PURE_ANSWERED_MAX: usize = 65_536;
 
 /// Pure jobs that run at one time. What is beyond it is offered again by the master's next sweep.
@@ -137,8 +140,8 @@ impl Rules {
         self.ordinal = ordinal;
     }
 
-    /// The truth's time, from a genuine keepalive. Says from when on a damaged journal is whole again, and forgets what
-    /// no master can offer any more.
+    /// The truth's time, from a genuine keepalive. Says from when on a damaged journal is whole
+    /// again, and forgets what no master can offer any more.
     pub fn handle_time(&mut self, time: LogicalTime) -> Vec<Action> {
         self.time = self.time.max(time);
         if self.ledger.is_lost() {
@@ -160,8 +163,11 @@ impl Rules {
             }
         };
         let jid = peeked.jid;
-        let Some(ordinal) = self.ordinal else { return vec![Action::Ignore(Some(jid), Ignored::NotAccepted)] };
-        // A wide fan-out carries jobs for others: they are not worth a signature check. Nothing is done with them.
+        let Some(ordinal) = self.ordinal else {
+            return vec![Action::Ignore(Some(jid), Ignored::NotAccepted)];
+        };
+        // A wide fan-out carries jobs for others: they are not worth a signature check. Nothing is
+        // done with them.
         if !peeked.is_for(ordinal) {
             return vec![Action::Ignore(Some(jid), Ignored::ForOthers)];
         }
@@ -175,26 +181,34 @@ impl Rules {
     /// A genuine job for this minion, in time.
     fn decide(&mut self, job: Job, room: &Room) -> Vec<Action> {
         let jid = job.jid;
-        // A job that is claimed or started is never refused: in a batch the masters would ignore the refusal, and keep the slot.
+        // A job that is claimed or started is never refused: in a batch the masters would ignore
+        // the refusal, and keep the slot.
         let is_taken = self.ledger.get(jid).is_some_and(Known::is_open);
         if !is_taken && let Some(reason) = unjudged_call(&job) {
             return vec![Action::Answer(jid, Box::new(refused(reason)))];
         }
         let entry = catalog::find(&job.function);
         // A function that does not exist has no effect either: its answer needs no journal.
-        let is_bridged = policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
-        // A pure function in a batch is journalled too. If it ran again after a crash, the first run's return could free its slot.
+        let is_bridged =
+            policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
+        // A pure function in a batch is journalled too. If it ran again after a crash, the first
+        // run's return could free its slot.
         if !job.batched && entry.map_or(!is_bridged, |entry| entry.has(Flag::Pure)) {
             return self.decide_pure(job);
         }
         match self.ledger.get(jid) {
-            // The master has not heard of the acceptance, or has not applied it yet: saying it twice is harmless.
+            // The master has not heard of the acceptance, or has not applied it yet: saying it
+            // twice is harmless.
             Some(Known::Accepted { .. }) => return vec![Action::Accept(jid)],
-            Some(Known::Refused { reason, .. }) => return vec![Action::Answer(jid, Box::new(refused(reason)))],
+            Some(Known::Refused { reason, .. }) => {
+                return vec![Action::Answer(jid, Box::new(refused(reason)))];
+            }
             Some(Known::Claimed { .. } | Known::Settled { .. }) => {
                 return vec![Action::Ignore(Some(jid), Ignored::Known)];
             }
-            None if self.ledger.is_lost() => return vec![Action::Ignore(Some(jid), Ignored::JournalLost)],
+            None if self.ledger.is_lost() => {
+                return vec![Action::Ignore(Some(jid), Ignored::JournalLost)];
+            }
             None if self.ledger.is_below_floor(job.opened, job.expires()) => {
                 return vec![Action::Ignore(Some(jid), Ignored::TooOld)];
             }
@@ -202,10 +216,15 @@ impl Rules {
         }
         let opened = job.opened;
         let expires = job.expires();
-        if let Some(reason) = &room.refuse.clone().or_else(|| policy::shadow_refusal(&self.salt, &job.invocation())) {
+        if let Some(reason) =
+            &room.refuse.clone().or_else(|| policy::shadow_refusal(&self.salt, &job.invocation()))
+        {
             let entry = Entry::Refused { jid, expires, reason: reason.clone() };
             self.ledger.apply(&entry);
-            return vec![Action::Journal(vec![entry]), Action::Answer(jid, Box::new(refused(reason)))];
+            return vec![
+                Action::Journal(vec![entry]),
+                Action::Answer(jid, Box::new(refused(reason))),
+            ];
         }
         if job.batched && !planted::is(Planted::StartBeforeSlotConfirmed) {
             let entry = Entry::Claimed { jid, opened, expires, function: job.function };
@@ -242,15 +261,16 @@ impl Rules {
         }
     }
 
-    /// The journal entries of an offer did not reach the disk, because of `cause`: the job is not started, and the operator
-    /// is told. That it was refused is written with the next write that succeeds. A crash before it forgets the refusal: if that is still
-    /// on its way when the job is offered again, the job runs, and its result takes the refusal's place.
+    /// The journal entries of an offer did not reach the disk, because of `cause`: the job is not
+    /// started, and the operator is told. That it was refused is written with the next write that
+    /// succeeds. A crash before it forgets the refusal: if that is still on its way when the job is
+    /// offered again, the job runs, and its result takes the refusal's place.
     pub fn handle_unwritable(&mut self, entries: &[Entry], cause: &str) -> Vec<Action> {
         let mut actions = Vec::new();
         for entry in entries {
             let (jid, expires, reason) = match entry {
-                // An answer that is only in memory could free the slot after a restarted agent has started the job. So the
-                // minion keeps the slot and tries again.
+                // An answer that is only in memory could free the slot after a restarted agent has
+                // started the job. So the minion keeps the slot and tries again.
                 Entry::Confirmed { jid } => {
                     self.ledger.retract_confirmation(*jid);
                     actions.push(Action::Claim(*jid));
@@ -272,7 +292,8 @@ impl Rules {
     /// These outcomes are committed: the entries to journal before they leave the disk.
     pub fn handle_settled(&mut self, jids: &[JobId]) -> Vec<Entry> {
         let open = |jid: &&JobId| self.ledger.get(**jid).is_some_and(Known::is_open);
-        let entries: Vec<Entry> = jids.iter().filter(open).map(|jid| Entry::Settled { jid: *jid }).collect();
+        let entries: Vec<Entry> =
+            jids.iter().filter(open).map(|jid| Entry::Settled { jid: *jid }).collect();
         entries.iter().for_each(|entry| self.ledger.apply(entry));
         entries
     }
@@ -290,9 +311,11 @@ fn start(job: Job) -> Action {
     if inside { Action::Inside(Box::new(job)) } else { Action::Start(Box::new(job)) }
 }
 
-/// Returns why `job` must not run if its arguments name a call that the masters did not check permissions for.
+/// Returns why `job` must not run if its arguments name a call that the masters did not check
+/// permissions for.
 fn unjudged_call(job: &Job) -> Option<&'static str> {
-    let reason = "its arguments name a call that the masters did not judge; run the same version on both sides";
+    let reason = "its arguments name a call that the masters did not judge; \
+                  run the same version on both sides";
     (job.invocation().nested() != job.nested).then_some(reason)
 }
 
@@ -310,10 +333,16 @@ pub fn refused(reason: &str) -> Outcome {
 /// The outcome of a job that a crash took.
 pub fn interrupted(function: &str) -> Outcome {
     let text = format!(
-        "{function} was accepted and a crash took it before it had a result. It was not run again; what it had done \
-         by then, it did."
+        "{function} was accepted and a crash took it before it had a result. It was not run again; \
+         what it had done by then, it did."
     );
-    Outcome { kind: OutcomeKind::Interrupted, success: false, retcode: 1, value: Value::String(text), duration_ms: 0 }
+    Outcome {
+        kind: OutcomeKind::Interrupted,
+        success: false,
+        retcode: 1,
+        value: Value::String(text),
+        duration_ms: 0,
+    }
 }
 
 #[cfg(test)]

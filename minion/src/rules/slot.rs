@@ -6,19 +6,21 @@
 //!                                     └─ denied ────▶ Journal(Settled)
 //! ```
 //!
-//! The claim is on disk before it is sent, because the masters keep a confirmed slot until they have a return. An agent that restarts
-//! finds the claim in its journal and asks again. The confirmation is on disk before the job starts, so the job starts at most once.
+//! The claim is on disk before it is sent, because the masters keep a confirmed slot until they
+//! have a return. An agent that restarts finds the claim in its journal and asks again. The
+//! confirmation is on disk before the job starts, so the job starts at most once.
 
 use super::{Action, Rules, start, unjudged_call};
 use crate::ledger::{Entry, Known};
 use saltern_states::policy;
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
-use saltern_wire::batch::SlotVerdict;
 use saltern_wire::{JobId, Value};
 
 impl Rules {
-    /// Decides what to do with the batched job `jid`, now that the masters have answered the claim of its slot.
+    /// Decides what to do with the batched job `jid`, now that the masters have answered the claim
+    /// of its slot.
     ///
     /// Returns no action unless the job still waits for that answer.
     pub fn handle_slot(&mut self, jid: JobId, verdict: &SlotVerdict) -> Vec<Action> {
@@ -28,7 +30,9 @@ impl Rules {
 
         let startable = match verdict {
             SlotVerdict::Confirmed(signed) => self.check_confirmed(jid, signed),
-            SlotVerdict::Killed => Err("it was killed while the minion waited for its slot".to_owned()),
+            SlotVerdict::Killed => {
+                Err("it was killed while the minion waited for its slot".to_owned())
+            }
             SlotVerdict::Denied => {
                 let entry = Entry::Settled { jid };
                 self.ledger.apply(&entry);
@@ -47,14 +51,22 @@ impl Rules {
 
     /// Verifies the job in a confirmation, or returns why it must not start.
     ///
-    /// The checks of the offer are repeated because the agent may have restarted since, with another version or configuration.
+    /// The checks of the offer are repeated because the agent may have restarted since, with
+    /// another version or configuration.
     fn check_confirmed(&self, jid: JobId, signed: &Signed<Job>) -> Result<Job, String> {
         let peeked = signed.peek().map_err(|error| error.to_string())?;
-        let job = self.trust.check_job(signed, &peeked).map_err(|refusal| refusal.to_string())?.into_inner();
+        let job = self
+            .trust
+            .check_job(signed, &peeked)
+            .map_err(|refusal| refusal.to_string())?
+            .into_inner();
 
         let is_for_me = self.ordinal.is_some_and(|ordinal| job.is_for(ordinal));
         if job.jid != jid || !is_for_me {
-            return Err(format!("the master confirmed the slot with job {}, which this minion did not claim", job.jid));
+            return Err(format!(
+                "the master confirmed the slot with job {}, which this minion did not claim",
+                job.jid
+            ));
         }
         if let Some(reason) = unjudged_call(&job) {
             return Err(reason.to_owned());
@@ -66,7 +78,8 @@ impl Rules {
     }
 }
 
-/// Builds the outcome of a job that holds a slot and does not start. It is a failure, because a refusal frees no confirmed slot.
+/// Builds the outcome of a job that holds a slot and does not start. It is a failure, because a
+/// refusal frees no confirmed slot.
 fn not_started(reason: &str) -> Outcome {
     let value = Value::String(format!("The job was not started: {reason}"));
     Outcome { kind: OutcomeKind::Finished, success: false, retcode: 1, value, duration_ms: 0 }
@@ -114,7 +127,10 @@ mod tests {
 
             let mut rules = restarted(&rules);
             assert_eq!(rules.handle_slot(job.jid, &confirmed(&job)), []);
-            assert_eq!(rules.handle_offer(&offer(&job, &master(1)), &Room::default()), [Action::Accept(job.jid)]);
+            assert_eq!(
+                rules.handle_offer(&offer(&job, &master(1)), &Room::default()),
+                [Action::Accept(job.jid)]
+            );
         }
     }
 
@@ -135,7 +151,10 @@ mod tests {
 
         for verdict in [forged, confirmed(&job(2, "cmd.run"))] {
             let actions = claiming(&claimed).handle_slot(claimed.jid, &verdict);
-            assert!(matches!(actions[..], [Action::Journal(_), Action::Conclude(..)]), "{actions:?}");
+            assert!(
+                matches!(actions[..], [Action::Journal(_), Action::Conclude(..)]),
+                "{actions:?}"
+            );
         }
     }
 
@@ -160,6 +179,10 @@ mod tests {
         rules.handle_journal_lost();
 
         assert_eq!(rules.handle_slot(job.jid, &confirmed(&job)), []);
-        assert_eq!(rules.ledger().open_jobs().count(), 1, "it is reported like any job that may have started");
+        assert_eq!(
+            rules.ledger().open_jobs().count(),
+            1,
+            "it is reported like any job that may have started"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Tests about the rules, and the property that matters most: nothing starts twice.
 
 use super::*;
-use crate::testing::{ORDINAL, ca, master_list, job, master, offer, time};
+use crate::testing::{ORDINAL, ca, job, master, master_list, offer, time};
 use proptest::prelude::*;
 use roaring::RoaringBitmap;
 use saltern_wire::crypto::{Identity, Signed};
@@ -25,9 +25,15 @@ fn ignored(actions: &[Action]) -> Option<&Ignored> {
 #[test]
 fn a_job_is_journalled_before_it_starts_and_told_after() {
     let actions = rules().handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
-    assert!(matches!(actions[..], [Action::Journal(_), Action::Start(_), Action::Accept(_)]), "{actions:?}");
+    assert!(
+        matches!(actions[..], [Action::Journal(_), Action::Start(_), Action::Accept(_)]),
+        "{actions:?}"
+    );
     let actions = rules().handle_offer(&offer(&job(1, "mine.send"), &master(1)), &Room::default());
-    assert!(matches!(actions[..], [Action::Journal(_), Action::Inside(_), Action::Accept(_)]), "{actions:?}");
+    assert!(
+        matches!(actions[..], [Action::Journal(_), Action::Inside(_), Action::Accept(_)]),
+        "{actions:?}"
+    );
 }
 
 #[test]
@@ -84,17 +90,25 @@ fn only_genuine_jobs_for_this_minion_run() {
     assert_eq!(ignored(&rules().handle_offer(&late, &Room::default())), Some(&Ignored::Expired));
     let mut unaccepted = rules();
     unaccepted.handle_ordinal(None);
-    let actions = unaccepted.handle_offer(&offer(&job(8, "test.ping"), &master(1)), &Room::default());
+    let actions =
+        unaccepted.handle_offer(&offer(&job(8, "test.ping"), &master(1)), &Room::default());
     assert_eq!(ignored(&actions), Some(&Ignored::NotAccepted));
 }
 
 #[test]
 fn a_master_that_was_removed_signs_in_vain() {
     let mut rules = rules();
-    rules.trust.handle_master_list(ca().public_key(), &master_list(3, 2, &[2])).expect("genuine").expect("newer");
+    rules
+        .trust
+        .handle_master_list(ca().public_key(), &master_list(3, 2, &[2]))
+        .expect("genuine")
+        .expect("newer");
     let actions = rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
     assert_eq!(ignored(&actions), Some(&Ignored::Refused(JobRefusal::Signer(MasterId(1)))));
-    let old = rules.trust.handle_master_list(ca().public_key(), &master_list(3, 1, &[1, 2])).expect("genuine");
+    let old = rules
+        .trust
+        .handle_master_list(ca().public_key(), &master_list(3, 1, &[1, 2]))
+        .expect("genuine");
     assert_eq!(old, None, "an older master list does not bring it back");
     let forged = Identity::from_seed([66; 32]);
     assert!(rules.trust.handle_master_list(forged.public_key(), &master_list(9, 9, &[1])).is_err());
@@ -170,7 +184,10 @@ fn a_lost_journal_runs_nothing_older_than_the_next_keepalive() {
     let actions = rules.handle_time(time(20));
     assert!(matches!(actions[..], [Action::Journal(_)]));
     assert_eq!(ignored(&rules.handle_offer(&old, &Room::default())), Some(&Ignored::TooOld));
-    assert_eq!(starts(&rules.handle_offer(&offer(&job(21, "cmd.run"), &master(1)), &Room::default())), 1);
+    assert_eq!(
+        starts(&rules.handle_offer(&offer(&job(21, "cmd.run"), &master(1)), &Room::default())),
+        1
+    );
 }
 
 /// What may happen to a minion.
@@ -199,7 +216,8 @@ fn happening() -> impl Strategy<Value = Happening> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
-    /// Offers of the same jobs through two masters, in any order, with crashes, commits and forgetting in between.
+    /// Offers of the same jobs through two masters, in any order, with crashes, commits and
+    /// forgetting in between.
     #[test]
     fn no_job_starts_twice(happenings in prop::collection::vec(happening(), 1..60)) {
         let mut rules = rules();
@@ -234,7 +252,8 @@ proptest! {
                 Happening::Settle(number) => vec![Action::Journal(rules.handle_settled(&[job(number, "").jid]))],
                 Happening::Time(seconds) => {
                     let actions = rules.handle_time(time(seconds));
-                    // What was forgotten is forgotten on disk as well when the journal is written anew.
+                    // What was forgotten is forgotten on disk as well when the journal is written
+                    // anew.
                     disk = rules.ledger().entries();
                     actions
                 }

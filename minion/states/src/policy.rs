@@ -5,7 +5,8 @@ use saltern_modules::{Args, Invocation};
 use saltern_sls::Renderer;
 use saltern_wire::catalog::{self, Flag};
 
-/// Modules whose other functions in Salt run any state or function, or show the pillar, which a grant such as `state.*` is not meant to allow.
+/// Modules whose other functions in Salt run any state or function, or show the pillar, which a
+/// grant such as `state.*` is not meant to allow.
 const CLOSED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "test", "__filter__"];
 
 /// Whether a call of `function` goes to the bridge.
@@ -21,7 +22,8 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
 pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<String> {
     (settings.shadow && !is_allowed_in_shadow(call)).then(|| {
         format!(
-            "this minion only looks, and {} may change its host: run state.shadow, or set `shadow: false`",
+            "this minion only looks, and {} may change its host: run state.shadow, or set `shadow: \
+             false`",
             call.function
         )
     })

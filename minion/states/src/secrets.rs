@@ -1,10 +1,11 @@
 //! The secrets that this minion has been given, kept so that no outcome shows one.
 //!
-//! A run alone does not know enough: the diff of a changed password holds the former one, and `cmd.run` may print a file that a
-//! run wrote last year. So the texts to hide stay in the data directory, sealed under a key of the minion's identity.
+//! A run alone does not know enough: the diff of a changed password holds the former one, and
+//! `cmd.run` may print a file that a run wrote last year. So the texts to hide stay in the data
+//! directory, sealed under a key of the minion's identity.
 //!
-//! **Invariants.** A secret, and what a template made of it, is in that file before a state or command can write it anywhere.
-//! A minion that was never given one has no file.
+//! **Invariants.** A secret, and what a template made of it, is in that file before a state or
+//! command can write it anywhere. A minion that was never given one has no file.
 //!
 //! **Caveats.** Root on this host can read the identity, and so the file.
 
@@ -29,7 +30,8 @@ const LOCK_FILE: &str = "secrets.lock";
 /// What the file is sealed as.
 const CONTEXT: &str = "known secrets";
 
-/// Bytes of texts that are kept; those that no run has seen for the longest time go first. Every job searches its outcome for them.
+/// Bytes of texts that are kept; those that no run has seen for the longest time go first. Every
+/// job searches its outcome for them.
 const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// The secrets of one call, and of those before it.
@@ -59,7 +61,9 @@ impl KnownSecrets {
     /// [`Self::keep`], at no cost unless this call has made a new text.
     pub fn keep_new(&self) -> Result<(), String> {
         if self.len() > self.kept.load(Ordering::Relaxed) {
-            self.keep().map_err(|error| format!("The secrets cannot be noted in the data directory: {error}"))?;
+            self.keep().map_err(|error| {
+                format!("The secrets cannot be noted in the data directory: {error}")
+            })?;
             self.kept.store(self.len(), Ordering::Relaxed);
         }
         Ok(())
@@ -89,7 +93,8 @@ impl KnownSecrets {
         if BTreeSet::from_iter(&texts) == BTreeSet::from_iter(&before) {
             return Ok(());
         }
-        let sealed = Sealer::new(key).seal(CONTEXT, &serde_json::to_vec(&texts)?, draw(&SystemEntropy));
+        let sealed =
+            Sealer::new(key).seal(CONTEXT, &serde_json::to_vec(&texts)?, draw(&SystemEntropy));
         self.dir.disk().replace(&self.dir.root().join(FILE), &sealed)
     }
 
@@ -101,7 +106,8 @@ impl KnownSecrets {
 
     fn key(&self) -> Option<[u8; 32]> {
         *self.key.get_or_init(|| {
-            let identity = self.dir.has_identity().ok()?.then(|| self.dir.identity(&SystemEntropy))?.ok()?;
+            let identity =
+                self.dir.has_identity().ok()?.then(|| self.dir.identity(&SystemEntropy))?.ok()?;
             Some(blake3::derive_key("saltern 2026 secrets of a minion", identity.seed().as_slice()))
         })
     }

@@ -10,7 +10,8 @@ pub type Directories = Vec<(String, Vec<PathBuf>)>;
 /// Where states and pillar come from, and how they are rendered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StateSettings {
-    /// Whether the directories of this host stand in for the masters: `file_client: local`, or `salt-call --local`.
+    /// Whether the directories of this host stand in for the masters: `file_client: local`, or
+    /// `salt-call --local`.
     pub local: bool,
     /// The state tree.
     pub file_roots: Directories,
@@ -56,7 +57,8 @@ pub struct SaltSettings {
     pub process: saltern_bridge::Settings,
     /// `shadow`: a salt-minion manages this host, and this minion only looks.
     pub shadow: bool,
-    /// `salt_config_dir`: the configuration of that salt-minion, where it is not in Salt's usual place.
+    /// `salt_config_dir`: the configuration of that salt-minion, where it is not in Salt's usual
+    /// place.
     pub config_dir: Option<String>,
     /// The grains of the configuration, which win over those of the tree's `_grains`.
     pub grains: Map,

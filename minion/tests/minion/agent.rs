@@ -5,14 +5,15 @@ use saltern_minion::Status;
 use saltern_minion::config::MineFunction;
 use saltern_wire::crypto::Identity;
 use saltern_wire::job::OutcomeKind;
-use saltern_wire::session::{KeyStatus, CallError, ToMinion};
+use saltern_wire::session::{CallError, KeyStatus, ToMinion};
 use saltern_wire::{ClusterId, Map, MasterId};
 use serde_json::json;
 use std::time::Duration;
 
 async fn ready(minion: &saltern_minion::AgentHandle) -> Status {
-    let wait =
-        minion.wait_for(|status| status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. })));
+    let wait = minion.wait_for(|status| {
+        status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. }))
+    });
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running")
 }
 
@@ -23,7 +24,10 @@ async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    let status = minion.wait_for(|status| status.standing == Some(KeyStatus::Pending)).await.expect("running");
+    let status = minion
+        .wait_for(|status| status.standing == Some(KeyStatus::Pending))
+        .await
+        .expect("running");
     assert!(status.attached.is_some() && !status.subscribed);
     let job = cluster.job("test.ping", vec![]);
     master.offer(&job, &master.identity);
@@ -100,7 +104,11 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
     minion.wait_for(|status| status.waiting == 0).await.expect("running");
     {
         let truth = cluster.truth();
-        assert!(truth.wants.len() >= 3 && truth.wants[0] >= 3_000_000, "a mebibyte at a time: {:?}", truth.wants);
+        assert!(
+            truth.wants.len() >= 3 && truth.wants[0] >= 3_000_000,
+            "a mebibyte at a time: {:?}",
+            truth.wants
+        );
         assert!(truth.wants.len() < 10, "{:?}", truth.wants);
         assert_eq!(truth.overdrawn, 0, "nothing went that was not given");
     }
@@ -119,13 +127,18 @@ async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
     masters[at].offer(&job, &masters[0].identity);
     cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
     cluster.network.freeze(&format!("m{first}"));
-    let moved = minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first));
-    tokio::time::timeout(Duration::from_secs(15), moved).await.expect("within 15 s").expect("running");
+    let moved =
+        minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first));
+    tokio::time::timeout(Duration::from_secs(15), moved)
+        .await
+        .expect("within 15 s")
+        .expect("running");
     assert!(cluster.outcome(job.jid).await.success);
     let returns = cluster.truth().returns[&job.jid].clone();
     assert_eq!(returns.len(), 1);
     assert_ne!(returns[0].1, first);
-    // The job offered again by the other master, which did not hear of the acceptance, does not start again.
+    // The job offered again by the other master, which did not hear of the acceptance, does not
+    // start again.
     masters[1 - at].offer(&job, &masters[0].identity);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
@@ -140,8 +153,12 @@ async fn a_killed_master_is_left_at_once() {
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let first = ready(&minion).await.attached.expect("attached").master;
     masters[usize::from(first == MasterId(2))].kill();
-    let moved = minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first));
-    tokio::time::timeout(Duration::from_millis(500), moved).await.expect("at once").expect("running");
+    let moved =
+        minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first));
+    tokio::time::timeout(Duration::from_millis(500), moved)
+        .await
+        .expect("at once")
+        .expect("running");
     minion.stop().await;
 }
 
@@ -235,7 +252,8 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
     cluster.publish_master_list(1, 2, &[2]);
-    let moved = minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master == MasterId(2)));
+    let moved = minion
+        .wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master == MasterId(2)));
     tokio::time::timeout(Duration::from_secs(10), moved).await.expect("in time").expect("running");
     ready(&minion).await;
     let job = cluster.job("test.ping", vec![]);
@@ -244,7 +262,10 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
     good.master = MasterId(2);
     masters[1].offer(&good, &masters[1].identity);
     cluster.outcome(good.jid).await;
-    assert!(!cluster.truth().returns.contains_key(&job.jid), "its signature is worth nothing any more");
+    assert!(
+        !cluster.truth().returns.contains_key(&job.jid),
+        "its signature is worth nothing any more"
+    );
     masters[1].kill();
     // It is configured, so it is tried; it proves its certificate, and is not obeyed even so.
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -308,7 +329,8 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
         keywords: Map::new(),
         readers: None,
     };
-    config.mine_functions = vec![own("version", "test.version", vec![]), own("hello", "test.echo", vec![json!("hi")])];
+    config.mine_functions =
+        vec![own("version", "test.version", vec![]), own("hello", "test.echo", vec![json!("hi")])];
     let minion = cluster.minion(config);
     let first = ready(&minion).await.attached.expect("attached").master;
     cluster.until("both values", |truth| (truth.mine.len() == 2).then_some(())).await;
@@ -319,7 +341,10 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
     assert_eq!(cluster.outcome(send.jid).await.value, json!(true));
     let stamp = cluster.truth().mine["test.echo"].0;
     masters[at].kill();
-    minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first)).await.expect("running");
+    minion
+        .wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first))
+        .await
+        .expect("running");
     ready(&minion).await;
     let send = cluster.job("mine.send", vec![json!("test.echo"), json!("two")]);
     masters[1 - at].offer(&send, &masters[0].identity);
@@ -345,7 +370,10 @@ async fn grains_are_set_kept_and_reported() {
     let set = cluster.job("grains.setval", vec![json!("role"), json!("web")]);
     master.offer(&set, &master.identity);
     assert_eq!(cluster.outcome(set.jid).await.value, json!({"role": "web"}));
-    assert_eq!(cluster.truth().facts.as_ref().and_then(|facts| facts.get("role").cloned()), Some(json!("web")));
+    assert_eq!(
+        cluster.truth().facts.as_ref().and_then(|facts| facts.get("role").cloned()),
+        Some(json!("web"))
+    );
     minion.stop().await;
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;

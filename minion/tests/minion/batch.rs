@@ -2,20 +2,30 @@
 
 use crate::common::{Cluster, Master};
 use saltern_wire::LogIndex;
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, OutcomeKind};
-use saltern_wire::batch::SlotVerdict;
 use saltern_wire::session::{Answer, KeyStatus, ToMinion};
 use serde_json::json;
 use std::time::Duration;
 
-/// Offers a batched `test.echo` and waits until the minion has repeated its claim, which gets no verdict.
-async fn offer_batched(cluster: &mut Cluster, master: &Master, minion: &saltern_minion::AgentHandle) -> Job {
-    minion.wait_for(|status| matches!(status.standing, Some(KeyStatus::Accepted { .. }))).await.expect("running");
+/// Offers a batched `test.echo` and waits until the minion has repeated its claim, which gets no
+/// verdict.
+async fn offer_batched(
+    cluster: &mut Cluster,
+    master: &Master,
+    minion: &saltern_minion::AgentHandle,
+) -> Job {
+    minion
+        .wait_for(|status| matches!(status.standing, Some(KeyStatus::Accepted { .. })))
+        .await
+        .expect("running");
 
     let job = Job { batched: true, ..cluster.job("test.echo", vec![json!("ran")]) };
     master.offer(&job, &master.identity);
-    cluster.until("a repeated claim", |truth| (*truth.claims.get(&job.jid)? >= 2).then_some(())).await;
+    cluster
+        .until("a repeated claim", |truth| (*truth.claims.get(&job.jid)? >= 2).then_some(()))
+        .await;
 
     assert!(cluster.truth().returns.is_empty(), "the job ran without a slot");
     job
@@ -31,7 +41,10 @@ async fn a_claim_survives_a_restart_of_the_agent_and_the_loss_of_its_master() {
 
     minion.stop().await;
     first.kill();
-    cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Confirmed(Signed::new(&job, &first.identity)));
+    cluster
+        .truth()
+        .slot_verdicts
+        .insert(job.jid, SlotVerdict::Confirmed(Signed::new(&job, &first.identity)));
     let _second = cluster.master(2).await;
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
 
@@ -90,7 +103,8 @@ async fn a_confirmation_that_the_kill_has_overtaken_starts_nothing() {
 
     // The answer to one claim is delayed. The job is killed before any further claim.
     cluster.truth().unanswered_claims = Some(Vec::new());
-    let sequence = cluster.until("a claim", |truth| truth.unanswered_claims.as_ref()?.first().copied()).await;
+    let sequence =
+        cluster.until("a claim", |truth| truth.unanswered_claims.as_ref()?.first().copied()).await;
     cluster.truth().unanswered_claims = None;
     cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Killed);
 

@@ -10,7 +10,9 @@ const PIN: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa
 
 fn program() -> Command {
     let mut command = Command::new(PROGRAM);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SALTERN_")) {
+    for (name, _) in
+        std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SALTERN_"))
+    {
         command.env_remove(name);
     }
     command.stdin(Stdio::null());
@@ -34,7 +36,8 @@ fn complaint(output: &Output) -> String {
 fn wrong_configurations_end_with_78_and_one_line() {
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
-    let whole = format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
+    let whole =
+        format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
     for (yaml, expect) in [
         (format!("{whole}outbox: 5\n"), "minion.yaml:5: unknown key `outbox`"),
         (whole.replace("localhost", "'a b'"), "\"a b\" is not an address"),
@@ -60,7 +63,10 @@ fn a_data_directory_that_cannot_be_used_is_named() {
     let root = tempfile::tempdir().expect("a directory");
     let file = root.path().join("file");
     std::fs::write(&file, "").expect("written");
-    let yaml = format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}/data\n", file.display());
+    let yaml = format!(
+        "id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}/data\n",
+        file.display()
+    );
     let output = configured(root.path(), &yaml, &["run"]);
     let text = complaint(&output);
     assert!(text.contains("/file") && output.status.code() == Some(78), "{text}");
@@ -71,7 +77,8 @@ fn a_second_process_on_the_same_directory_is_refused() {
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let lock = saltern_minion::dir::lock(&data).expect("free");
-    let yaml = format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
+    let yaml =
+        format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
     let output = configured(root.path(), &yaml, &["run"]);
     let text = complaint(&output);
     let pid = format!("pid {}", std::process::id());
@@ -102,7 +109,11 @@ fn the_fingerprint_stays() {
 
 /// Calls a function and gives its value and the exit code.
 fn call(arguments: &[&str]) -> (Value, i32) {
-    let output = program().args(["call", "-o", "json", "--id", "web-1"]).args(arguments).output().expect("ran");
+    let output = program()
+        .args(["call", "-o", "json", "--id", "web-1"])
+        .args(arguments)
+        .output()
+        .expect("ran");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let value: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text} {output:?}"));
     (value["local"].clone(), output.status.code().expect("a code"))
@@ -117,10 +128,15 @@ fn functions_answer_in_salts_shapes() {
     assert_eq!(call(&["test.false"]), (json!(false), 1));
     assert_eq!(call(&["no.such_fn"]), (json!("'no.such_fn' is not available."), 1));
     assert_eq!(call(&["grains.get", "id"]), (json!("web-1"), 0));
-    assert_eq!(call(&["grains.item", "kernel", "nothing"]).0, json!({"kernel": "Linux", "nothing": ""}));
+    assert_eq!(
+        call(&["grains.item", "kernel", "nothing"]).0,
+        json!({"kernel": "Linux", "nothing": ""})
+    );
     let (text, code) = call(&["cmd.run"]);
     assert!(
-        code == 1 && text.to_string().contains("cmd is missing") && text.to_string().contains("cmd.run(cmd, cwd=None")
+        code == 1
+            && text.to_string().contains("cmd is missing")
+            && text.to_string().contains("cmd.run(cmd, cwd=None")
     );
     let (load, _) = call(&["status.loadavg"]);
     assert!(load["1-min"].is_number() && load["15-min"].is_number(), "{load}");
@@ -131,21 +147,37 @@ fn functions_answer_in_salts_shapes() {
     let (up, _) = call(&["status.uptime"]);
     assert!(up["seconds"].as_i64() > Some(0) && up["since_iso"].is_string(), "{up}");
     let (processes, _) = call(&["status.procs"]);
-    assert!(processes["1"]["cmd"].is_string() && processes["1"]["user"].is_string(), "{}", processes["1"]);
+    assert!(
+        processes["1"]["cmd"].is_string() && processes["1"]["user"].is_string(),
+        "{}",
+        processes["1"]
+    );
     let (interfaces, _) = call(&["network.interfaces"]);
     assert_eq!(interfaces["lo"]["inet"][0]["address"], json!("127.0.0.1"));
     let (addresses, _) = call(&["network.ip_addrs", "include_loopback=true", "cidr=127.0.0.0/8"]);
     assert_eq!(addresses, json!(["127.0.0.1"]));
     let (names, _) = call(&["sys.list_functions", "test"]);
-    assert!(names.as_array().is_some_and(|names| names.contains(&json!("test.ping")) && names.len() == 9), "{names}");
-    assert!(call(&["sys.doc", "cmd.run"]).0["cmd.run"].as_str().is_some_and(|doc| doc.contains("cmd.run(cmd")));
+    assert!(
+        names
+            .as_array()
+            .is_some_and(|names| names.contains(&json!("test.ping")) && names.len() == 9),
+        "{names}"
+    );
+    assert!(
+        call(&["sys.doc", "cmd.run"]).0["cmd.run"]
+            .as_str()
+            .is_some_and(|doc| doc.contains("cmd.run(cmd"))
+    );
 }
 
 #[test]
 fn commands_run_as_they_are_told() {
     assert_eq!(call(&["cmd.run", "echo out; echo err >&2; exit 3"]), (json!("out\nerr"), 1));
     let (all, code) = call(&["cmd.run_all", "echo out; echo err >&2; exit 3"]);
-    assert_eq!((&all["stdout"], &all["stderr"], &all["retcode"], code), (&json!("out"), &json!("err"), &json!(3), 1));
+    assert_eq!(
+        (&all["stdout"], &all["stderr"], &all["retcode"], code),
+        (&json!("out"), &json!("err"), &json!(3), 1)
+    );
     assert!(all["pid"].as_u64() > Some(0));
     assert_eq!(call(&["cmd.run", "exit 3", "ignore_retcode=true"]).1, 0);
     assert_eq!(call(&["cmd.run", "pwd", "cwd=/"]).0, json!("/"));
@@ -166,10 +198,16 @@ async fn a_timeout_ends_the_command_and_its_children() {
     let root = tempfile::tempdir().expect("a directory");
     let child = root.path().join("child");
     // The child ignores the polite signal.
-    let command = format!("(trap '' TERM; sleep 600) & echo $! > {}; echo begun; wait; sleep 600", child.display());
+    let command = format!(
+        "(trap '' TERM; sleep 600) & echo $! > {}; echo begun; wait; sleep 600",
+        child.display()
+    );
     let (text, code) = call(&["cmd.run", &command, "timeout=3.5"]);
     let text = text.as_str().expect("a text");
-    assert!(code == 1 && text.starts_with("begun\n") && text.contains("Timed out after 3.5 seconds"), "{text}");
+    assert!(
+        code == 1 && text.starts_with("begun\n") && text.contains("Timed out after 3.5 seconds"),
+        "{text}"
+    );
     let pid = std::fs::read_to_string(&child).expect("written");
     let status = format!("/proc/{}/status", pid.trim());
     let mut gone = false;
@@ -187,7 +225,8 @@ async fn a_timeout_ends_the_command_and_its_children() {
 #[test]
 fn output_is_limited_and_says_what_was_cut() {
     let root = tempfile::tempdir().expect("a directory");
-    std::fs::write(root.path().join("minion.yaml"), "output_bytes_max: 2048\nid: a\n").expect("written");
+    std::fs::write(root.path().join("minion.yaml"), "output_bytes_max: 2048\nid: a\n")
+        .expect("written");
     let output = program()
         .args(["call", "-o", "json", "-c"])
         .arg(root.path().join("minion.yaml"))
@@ -198,7 +237,8 @@ fn output_is_limited_and_says_what_was_cut() {
     let text = value["local"]["stdout"].as_str().expect("a text");
     assert!(text.starts_with("1\n2\n") && text.ends_with("10000"), "{text}");
     assert!(
-        text.len() < 2300 && text.contains("46849 bytes were cut here: output_bytes_max is 2048 …]\n9797\n"),
+        text.len() < 2300
+            && text.contains("46849 bytes were cut here: output_bytes_max is 2048 …]\n9797\n"),
         "{text}"
     );
 }

@@ -1,7 +1,7 @@
 //! Tests of a disk that takes nothing for a while, or gives back something else than it was given.
 //!
-//! What the agent itself writes goes to a disk that fails as it is told; what a supervisor writes goes to the real one, with
-//! a directory standing where its file should.
+//! What the agent itself writes goes to a disk that fails as it is told; what a supervisor writes
+//! goes to the real one, with a directory standing where its file should.
 
 use crate::common::{Cluster, ORDINAL};
 use parking_lot::Mutex;
@@ -109,7 +109,10 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
         let outcome = cluster.outcome(refused.jid).await;
         assert_eq!(outcome.kind, OutcomeKind::Refused, "{kind}");
         let told = outcome.value.to_string();
-        assert!(told.contains("journal cannot be written") && told.contains(&kind.to_string()), "{told}");
+        assert!(
+            told.contains("journal cannot be written") && told.contains(&kind.to_string()),
+            "{told}"
+        );
         assert!(cluster.outcome(ping.jid).await.success, "pure functions need no journal");
         disk.heal();
         let taken = cluster.job("test.sleep", vec![json!(0)]);
@@ -145,7 +148,10 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     [&inside, &outside].iter().for_each(|job| master.offer(job, &master.identity));
     assert!(cluster.outcome(outside.jid).await.success);
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert!(!cluster.truth().returns.contains_key(&inside.jid), "it is not on disk, so no master hears of it");
+    assert!(
+        !cluster.truth().returns.contains_key(&inside.jid),
+        "it is not on disk, so no master hears of it"
+    );
     assert_eq!(minion.status().running, 1, "it is kept");
     disk.heal();
     assert_eq!(cluster.outcome(inside.jid).await.value, json!({"role": "web"}));
@@ -155,7 +161,9 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), emptied).await.expect("committed outcomes go without a restart");
+    tokio::time::timeout(Duration::from_secs(10), emptied)
+        .await
+        .expect("committed outcomes go without a restart");
     assert!(cluster.truth().returns.values().all(|outcomes| outcomes.len() == 1));
     minion.stop().await;
 }
@@ -203,7 +211,8 @@ async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
     let root = tempfile::tempdir().expect("a directory");
     let minion = supervised(&cluster, root.path()).await;
     let marks = root.path().join("marks");
-    let job = cluster.job("cmd.run", vec![json!(format!("echo start >> {}; echo done", marks.display()))]);
+    let job = cluster
+        .job("cmd.run", vec![json!(format!("echo start >> {}; echo done", marks.display()))]);
     // Where the result is written before it gets its name stands a directory.
     let way = root.path().join("outbox").join(format!("{}.tmp~", job.jid));
     std::fs::create_dir(&way).expect("made");
@@ -236,11 +245,15 @@ async fn a_job_whose_mark_cannot_be_written_is_not_started_and_says_why() {
     let root = tempfile::tempdir().expect("a directory");
     let minion = supervised(&cluster, root.path()).await;
     let job = cluster.job("cmd.run", vec![json!(format!("touch {}/ran", root.path().display()))]);
-    std::fs::create_dir(root.path().join("jobs").join(format!("{}.started.tmp~", job.jid))).expect("made");
+    std::fs::create_dir(root.path().join("jobs").join(format!("{}.started.tmp~", job.jid)))
+        .expect("made");
     master.offer(&job, &master.identity);
     let outcome = cluster.outcome(job.jid).await;
     let told = outcome.value.to_string();
-    assert!(!outcome.success && told.contains("was not started") && told.contains("directory"), "{outcome:?}");
+    assert!(
+        !outcome.success && told.contains("was not started") && told.contains("directory"),
+        "{outcome:?}"
+    );
     assert!(!root.path().join("ran").exists());
     minion.stop().await;
 }
@@ -256,10 +269,14 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
     // Each round leaves a result in the outbox, stops, bends one file, and starts again.
     for (round, name) in ["outbox", "started", "lock", "journal"].into_iter().enumerate() {
         cluster.truth().refuse = Some(saltern_wire::session::CallError::NoQuorum);
-        let job = cluster.job("cmd.run", vec![json!(format!("echo {round} >> {}", marks.display()))]);
+        let job =
+            cluster.job("cmd.run", vec![json!(format!("echo {round} >> {}", marks.display()))]);
         master.offer(&job, &master.identity);
         let waits = minion.wait_for(|status| status.waiting == 1 && status.running == 0);
-        tokio::time::timeout(Duration::from_secs(30), waits).await.expect("in time").expect("running");
+        tokio::time::timeout(Duration::from_secs(30), waits)
+            .await
+            .expect("in time")
+            .expect("running");
         minion.stop().await;
         let path = match name {
             "journal" => root.path().join("journal"),
@@ -278,7 +295,8 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
         minion = supervised(&cluster, root.path()).await;
         master.offer(&job, &master.identity);
         let outcome = cluster.outcome(job.jid).await;
-        let expect = if name == "outbox" { OutcomeKind::Interrupted } else { OutcomeKind::Finished };
+        let expect =
+            if name == "outbox" { OutcomeKind::Interrupted } else { OutcomeKind::Finished };
         assert_eq!(outcome.kind, expect, "{name}: {outcome:?}");
         master.offer(&job, &master.identity);
         at_rest(&minion).await;
@@ -288,7 +306,10 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
             "outbox" => Some(root.path().join("outbox").join(format!("{}.aside", job.jid))),
             _ => None,
         };
-        assert!(kept.is_none_or(|kept| std::fs::read(kept).expect("kept for people") == bytes), "{name}");
+        assert!(
+            kept.is_none_or(|kept| std::fs::read(kept).expect("kept for people") == bytes),
+            "{name}"
+        );
     }
     let ping = cluster.job("test.ping", vec![]);
     master.offer(&ping, &master.identity);
@@ -296,10 +317,13 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
     assert_eq!(std::fs::read_to_string(&marks).expect("read"), "0\n1\n2\n3\n", "each started once");
     {
         let truth = cluster.truth();
-        // A damaged journal may have lost that an older job was settled: then the truth, which keeps the first outcome, hears
-        // of an interruption as well.
+        // A damaged journal may have lost that an older job was settled: then the truth, which
+        // keeps the first outcome, hears of an interruption as well.
         for outcomes in jobs.iter().map(|jid| &truth.returns[jid]) {
-            assert!(outcomes[1..].iter().all(|(later, _)| later.kind == OutcomeKind::Interrupted), "{outcomes:?}");
+            assert!(
+                outcomes[1..].iter().all(|(later, _)| later.kind == OutcomeKind::Interrupted),
+                "{outcomes:?}"
+            );
         }
     }
     minion.stop().await;

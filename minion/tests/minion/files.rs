@@ -5,7 +5,9 @@ use saltern_sls::Tree as _;
 use saltern_states::files::Remote;
 use saltern_states::masters::{Masters, Pending, Request, Response, Socket};
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Read, Revisions};
-use saltern_wire::files::{Commit, Entry, EntryKind, Environment, Object, ObjectId, ObjectKind, Root, Tree};
+use saltern_wire::files::{
+    Commit, Entry, EntryKind, Environment, Object, ObjectId, ObjectKind, Root, Tree,
+};
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::FETCH_PART_BYTES_MAX;
 use saltern_wire::session::{Answer, Call};
@@ -36,13 +38,18 @@ impl Master {
             object.id().expect("an id")
         };
         for (name, content) in files {
-            let id =
-                add(ObjectName::Path((*name).into()), Object { kind: ObjectKind::Blob, content: content.to_vec() });
+            let id = add(
+                ObjectName::Path((*name).into()),
+                Object { kind: ObjectKind::Blob, content: content.to_vec() },
+            );
             dir.entries.insert((*name).into(), Entry { kind: EntryKind::File, id });
         }
         let files = add(ObjectName::Path(String::new()), dir.to_object());
         let tree = add(ObjectName::Root, Root { files, modes: None }.to_object());
-        let commit = add(ObjectName::Commit, Commit { tree, parents: Vec::new(), subject: "a".into() }.to_object());
+        let commit = add(
+            ObjectName::Commit,
+            Commit { tree, parents: Vec::new(), subject: "a".into() }.to_object(),
+        );
         Arc::new(Self { objects, commit, fault, reads: Mutex::default() })
     }
 
@@ -61,21 +68,25 @@ impl Master {
 
 impl Masters for Master {
     fn request(&self, request: Request) -> Pending<'_, Response> {
-        let Request::Master(Call::Files(FileCall::Read(read))) = request else { panic!("{request:?}") };
+        let Request::Master(Call::Files(FileCall::Read(read))) = request else {
+            panic!("{request:?}")
+        };
         let part = |name: &ObjectName| {
             let name = &if let ObjectName::Path(path) = name {
                 ObjectName::Path(path.trim_matches('/').into())
             } else {
                 name.clone()
             };
-            let (_, Object { content, .. }) = self.objects.iter().find(|(known, _)| known == name).expect("known");
+            let (_, Object { content, .. }) =
+                self.objects.iter().find(|(known, _)| known == name).expect("known");
             Part {
                 size: content.len() as u64,
                 body: content[read.offset as usize..].iter().take(read.length).copied().collect(),
             }
         };
         let mut parts = read.objects.iter().map(part).collect();
-        let answered = (self.fault)(&read, &mut parts).map(|()| Answer::Files(FileAnswer::Parts(parts)));
+        let answered =
+            (self.fault)(&read, &mut parts).map(|()| Answer::Files(FileAnswer::Parts(parts)));
         self.reads.lock().push(read);
         Box::new(|| Ok(Response::Master(answered)))
     }
@@ -90,8 +101,11 @@ fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
     let dir = tempfile::tempdir().expect("a directory");
     let asked_for = |last: &[u8]| {
         let master = Master::of(&[("a", b"1"), ("b", b""), ("c", last)], SOUND);
-        let revision = master.remote(dir.path(), u64::MAX).revision("base").expect("named").expect("there");
-        revision.fetch_files(&["a", "b", "c", "absent", "../a"].map(String::from)).expect("fetched");
+        let revision =
+            master.remote(dir.path(), u64::MAX).revision("base").expect("named").expect("there");
+        revision
+            .fetch_files(&["a", "b", "c", "absent", "../a"].map(String::from))
+            .expect("fetched");
         master.take_reads().iter().map(|read| read.objects.len()).collect::<Vec<_>>()
     };
     assert_eq!(asked_for(b"3"), [1, 1, 1, 3], "commit, root, directory, files");
@@ -102,7 +116,10 @@ fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
 #[test]
 fn a_wrong_answer_is_an_error_and_no_absent_file() {
     let faults: [(Fault, &str); 4] = [
-        (|_, _| Err("no master answered in time".into()), "cannot be fetched: no master answered in time"),
+        (
+            |_, _| Err("no master answered in time".into()),
+            "cannot be fetched: no master answered in time",
+        ),
         (|_, parts| parts.pop().map(drop).ok_or_else(String::new), "does not fit the question"),
         (
             |_, parts| {
@@ -121,7 +138,10 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
     ];
     for (fault, says) in faults {
         let dir = tempfile::tempdir().expect("a directory");
-        let error = Master::of(&[], fault).remote(dir.path(), u64::MAX).read("base", "absent").expect_err(says);
+        let error = Master::of(&[], fault)
+            .remote(dir.path(), u64::MAX)
+            .read("base", "absent")
+            .expect_err(says);
         assert!(error.to_string().contains(says), "{error}");
     }
 }
@@ -130,15 +150,19 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
 fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
     let dir = tempfile::tempdir().expect("a directory");
     let content = large();
-    let breaks =
-        Master::of(&[("a", &content)], |read, _| if read.offset < 1 << 20 { Ok(()) } else { Err("gone".into()) });
+    let breaks = Master::of(&[("a", &content)], |read, _| {
+        if read.offset < 1 << 20 { Ok(()) } else { Err("gone".into()) }
+    });
     assert!(breaks.remote(dir.path(), u64::MAX).read("base", "a").is_err());
     let slow = Master::of(&[("a", &content)], |_, parts| {
         parts[0].body.truncate(50_000);
         Ok(())
     });
     assert!(slow.remote(dir.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
-    assert!(slow.take_reads()[1..].iter().all(|read| read.offset >= 1 << 20), "only the size is asked for again");
+    assert!(
+        slow.take_reads()[1..].iter().all(|read| read.offset >= 1 << 20),
+        "only the size is asked for again"
+    );
 }
 
 #[test]
@@ -153,11 +177,21 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                assert!(master.remote(dir.path(), 0).read("base", "a").expect("read").as_ref() == Some(&content))
+                assert!(
+                    master.remote(dir.path(), 0).read("base", "a").expect("read").as_ref()
+                        == Some(&content)
+                )
             });
         }
     });
-    assert_eq!(master.take_reads().iter().filter(|read| read.offset + read.length as u64 == 2_000_000).count(), 1);
+    assert_eq!(
+        master
+            .take_reads()
+            .iter()
+            .filter(|read| read.offset + read.length as u64 == 2_000_000)
+            .count(),
+        1
+    );
     assert!(in_use.exists());
     drop(first);
     assert!(!in_use.exists(), "the last call keeps the bound");
@@ -171,9 +205,15 @@ fn a_file_begins_with_a_small_part_and_parts_grow_on_a_fast_link() {
 
     assert!(master.remote(dir.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
 
-    let reads = master.take_reads().into_iter().filter(|read| read.objects == [ObjectName::Path("a".into())]);
+    let reads = master
+        .take_reads()
+        .into_iter()
+        .filter(|read| read.objects == [ObjectName::Path("a".into())]);
     let lengths: Vec<usize> = reads.map(|read| read.length).collect();
-    assert!(lengths[0] < FETCH_PART_BYTES_MAX / 2 && lengths.contains(&FETCH_PART_BYTES_MAX), "{lengths:?}");
+    assert!(
+        lengths[0] < FETCH_PART_BYTES_MAX / 2 && lengths.contains(&FETCH_PART_BYTES_MAX),
+        "{lengths:?}"
+    );
     assert_eq!(lengths.iter().sum::<usize>(), 2_000_000, "no byte is requested twice");
 }
 
@@ -185,16 +225,29 @@ fn the_next_agent_gets_no_call_that_might_act_twice() {
         std::thread::spawn(move || {
             for answer in [Vec::new(), saltern_wire::encode(&Response::Agent(Ok(true.into())))] {
                 let (mut stream, _) = listener.accept().expect("a call");
-                stream.read_to_end(&mut Vec::new()).and_then(|_| stream.write_all(&answer)).expect("answered");
+                stream
+                    .read_to_end(&mut Vec::new())
+                    .and_then(|_| stream.write_all(&answer))
+                    .expect("answered");
             }
         });
-        let call = Invocation { function: function.into(), arguments: vec![argument.into()], ..Invocation::default() };
+        let call = Invocation {
+            function: function.into(),
+            arguments: vec![argument.into()],
+            ..Invocation::default()
+        };
         Socket::of(dir.path()).call_agent(call)
     };
-    for (function, argument) in [("mine.get", "*"), ("mine.send", "network.ip_addrs"), ("mine.delete", "a")] {
+    for (function, argument) in
+        [("mine.get", "*"), ("mine.send", "network.ip_addrs"), ("mine.delete", "a")]
+    {
         assert_eq!(at_a_dying_agent(function, argument), Ok(true.into()), "{function}");
     }
     for (function, argument) in [("mine.send", "cmd.run"), ("mine.update", "")] {
-        assert!(at_a_dying_agent(function, argument).expect_err(function).contains("may or may not have run"));
+        assert!(
+            at_a_dying_agent(function, argument)
+                .expect_err(function)
+                .contains("may or may not have run")
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! A minion that cannot reach the masters' own addresses, only a gateway with forwarded ports or a load balancer.
+//! A minion that cannot reach the masters' own addresses, only a gateway with forwarded ports or a
+//! load balancer.
 
 use crate::common::{Cluster, Master};
 use parking_lot::Mutex;
@@ -6,13 +7,16 @@ use saltern_minion::config::publish_port::PublishPort;
 use saltern_minion::{Agent, AgentHandle, InProcess, Status};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::MasterId;
-use saltern_wire::io::{Address, Capability, Fanout, Io, Link, LinkReceiver, Listener, Transport, TransportError};
+use saltern_wire::io::{
+    Address, Capability, Fanout, Io, Link, LinkReceiver, Listener, Transport, TransportError,
+};
 use saltern_wire::session::{MoveReason, ToMinion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The minion's network. `gw:N4506` and `gw:N4505` lead to master N, `lb` is a round-robin balancer, and all else is dropped.
+/// The minion's network. `gw:N4506` and `gw:N4505` lead to master N, `lb` is a round-robin
+/// balancer, and all else is dropped.
 struct Outside {
     inner: Arc<dyn Transport>,
     state: Mutex<OutsideState>,
@@ -93,7 +97,8 @@ const BALANCER: [&str; 1] = ["lb:4506"];
 impl Scene {
     async fn new() -> Self {
         let cluster = Cluster::new(&[1, 2, 3]);
-        let masters = vec![cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
+        let masters =
+            vec![cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
         let state = Mutex::new(OutsideState { pool: vec![1, 2, 3], ..OutsideState::default() });
         let outside = Arc::new(Outside { inner: cluster.io().transport, state });
         Self { cluster, masters, outside, dir: tempfile::tempdir().expect("a directory") }
@@ -107,7 +112,11 @@ impl Scene {
         config.publish_port = PublishPort::PerAddress(ports.collect());
         config.standby = standby;
 
-        let executor = InProcess::new(Arc::new(SystemDisk), config.data_dir.join("outbox"), Default::default());
+        let executor = InProcess::new(
+            Arc::new(SystemDisk),
+            config.data_dir.join("outbox"),
+            Default::default(),
+        );
         let io = Io { transport: self.outside.clone(), ..self.cluster.io() };
         Agent::start(config, io, Arc::new(executor)).expect("starts")
     }
@@ -130,15 +139,24 @@ impl Scene {
     }
 
     fn dials_of_own_addresses(&self) -> usize {
-        self.outside.state.lock().dialled.iter().filter(|address| address.host().starts_with('m')).count()
+        self.outside
+            .state
+            .lock()
+            .dialled
+            .iter()
+            .filter(|address| address.host().starts_with('m'))
+            .count()
     }
 }
 
 /// Waits, on the paused clock, until the minion gets jobs from a master and its status fits.
 async fn wait(minion: &AgentHandle, seconds: u64, fits: impl Fn(&Status) -> bool) -> Status {
-    let wait = minion.wait_for(|status| status.subscribed && status.attached.is_some() && fits(status));
+    let wait =
+        minion.wait_for(|status| status.subscribed && status.attached.is_some() && fits(status));
     let status = tokio::time::timeout(Duration::from_secs(seconds), wait).await;
-    status.unwrap_or_else(|_| panic!("not within {seconds} s: {:?}", minion.status())).expect("running")
+    status
+        .unwrap_or_else(|_| panic!("not within {seconds} s: {:?}", minion.status()))
+        .expect("running")
 }
 
 fn primary(status: &Status) -> MasterId {
@@ -164,7 +182,10 @@ async fn the_standby_session_is_with_another_master_and_takes_over() {
         tokio::time::sleep(Duration::from_secs(5)).await;
         scene.assert_fanout_works(primary(&after)).await;
         let again = wait(&minion, 30, |status| status.standby.is_some()).await;
-        assert_eq!(BTreeSet::from([Some(primary(&before)), Some(primary(&again)), standby(&again)]).len(), 3);
+        assert_eq!(
+            BTreeSet::from([Some(primary(&before)), Some(primary(&again)), standby(&again)]).len(),
+            3
+        );
         assert_eq!(scene.dials_of_own_addresses(), 0, "{addresses:?}");
         minion.stop().await;
     }
@@ -199,7 +220,8 @@ async fn a_move_reaches_the_named_master_and_a_drain_any_other() {
             let to = to.map(MasterId);
             let reason = if to.is_some() { MoveReason::Asked } else { MoveReason::Drain };
             scene.master(current).tell(ToMinion::Move { to, reason, within_ms: 10_000 });
-            let arrived = |status: &Status| to.map_or(primary(status) != current, |to| primary(status) == to);
+            let arrived =
+                |status: &Status| to.map_or(primary(status) != current, |to| primary(status) == to);
             current = primary(&wait(&minion, 1, arrived).await);
         }
         minion.stop().await;
@@ -237,11 +259,18 @@ async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can(
 
     // A move needs no fan-out either.
     let to = standby(&before);
-    scene.master(primary(&before)).tell(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: 10_000 });
+    scene.master(primary(&before)).tell(ToMinion::Move {
+        to,
+        reason: MoveReason::Asked,
+        within_ms: 10_000,
+    });
     let moved = wait(&minion, 10, |status| Some(primary(status)) == to).await;
 
     scene.outside.state.lock().drops_fanout = false;
-    scene.cluster.until("the subscription", |truth| truth.fanout_error.is_none().then_some(())).await;
+    scene
+        .cluster
+        .until("the subscription", |truth| truth.fanout_error.is_none().then_some(()))
+        .await;
     scene.assert_fanout_works(primary(&moved)).await;
     assert_eq!(minion.status().attempts, 1);
     minion.stop().await;
@@ -262,7 +291,8 @@ async fn a_minion_with_one_forwarded_master_stays_and_seldom_looks_for_the_other
     assert_eq!((minion.status().attempts, minion.status().standby), (1, None));
     scene.assert_fanout_works(MasterId(1)).await;
 
-    // While its master is down, the unreachable addresses delay its return by one dial timeout at most.
+    // While its master is down, the unreachable addresses delay its return by one dial timeout at
+    // most.
     scene.master(MasterId(1)).kill();
     tokio::time::sleep(Duration::from_secs(120)).await;
     scene.masters[0] = scene.cluster.master(1).await;
@@ -279,7 +309,8 @@ async fn a_minion_that_knows_one_master_by_an_alias_still_finds_the_others() {
     config.masters = vec![Address::new("localhost", 4506)];
 
     // On the host of master 1, `localhost` is another name for that master.
-    let executor = InProcess::new(Arc::new(SystemDisk), config.data_dir.join("outbox"), Default::default());
+    let executor =
+        InProcess::new(Arc::new(SystemDisk), config.data_dir.join("outbox"), Default::default());
     let io = Io { transport: Arc::new(cluster.network.host("m1")), ..cluster.io() };
     let minion = Agent::start(config, io, Arc::new(executor)).expect("starts");
 

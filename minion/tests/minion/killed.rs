@@ -2,8 +2,8 @@
 
 use crate::common::Cluster;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
-use saltern_minion::executor::Work;
 use saltern_minion::dir::Directory;
+use saltern_minion::executor::Work;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::job::OutcomeKind;
@@ -51,9 +51,15 @@ impl Process {
 
     /// Memory that is its own and not the program's file, in bytes.
     fn memory(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("running");
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("has memory");
-        line.split_whitespace().next().and_then(|kibibytes| kibibytes.parse::<u64>().ok()).expect("a number") * 1024
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("running");
+        let line =
+            status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("has memory");
+        line.split_whitespace()
+            .next()
+            .and_then(|kibibytes| kibibytes.parse::<u64>().ok())
+            .expect("a number")
+            * 1024
     }
 }
 
@@ -93,8 +99,11 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     answers(&mut cluster, &master).await;
     let marks = root.path().join("marks");
     let gate = root.path().join("gate");
-    let command =
-        format!("echo start >> {}; while [ ! -e {} ]; do sleep 0.02; done; echo end", marks.display(), gate.display());
+    let command = format!(
+        "echo start >> {}; while [ ! -e {} ]; do sleep 0.02; done; echo end",
+        marks.display(),
+        gate.display()
+    );
     let survives = cluster.job("cmd.run", vec![json!(command)]);
     let dies = cluster.job("test.sleep", vec![json!(600)]);
     for job in [&survives, &dies] {
@@ -103,10 +112,13 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     }
     cluster.until("both accepted", |truth| (truth.accepted.len() == 2).then_some(())).await;
     cluster
-        .until("both started", |_| (marks.exists() && supervisor_of(root.path(), dies.jid).is_some()).then_some(()))
+        .until("both started", |_| {
+            (marks.exists() && supervisor_of(root.path(), dies.jid).is_some()).then_some(())
+        })
         .await;
     minion.kill_9();
-    kill_process(supervisor_of(root.path(), dies.jid).expect("started"), Signal::KILL).expect("ours");
+    kill_process(supervisor_of(root.path(), dies.jid).expect("started"), Signal::KILL)
+        .expect("ours");
     std::fs::write(&gate, "").expect("written");
     let mut again = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
@@ -121,22 +133,31 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     answers(&mut cluster, &master).await;
     assert_eq!(std::fs::read_to_string(&marks).expect("read"), "start\n", "started once");
     let truth = cluster.truth();
-    assert!([&survives, &dies].iter().all(|job| truth.returns[&job.jid].len() == 1), "one outcome each");
+    assert!(
+        [&survives, &dies].iter().all(|job| truth.returns[&job.jid].len() == 1),
+        "one outcome each"
+    );
 }
 
-/// What a death at a fault point leaves: whether the outcome has to be `Interrupted`, and how often the job ran.
+/// What a death at a fault point leaves: whether the outcome has to be `Interrupted`, and how often
+/// the job ran.
 struct Death {
     point: &'static str,
     kinds: &'static [OutcomeKind],
     runs: &'static [usize],
 }
 
-const fn death(point: &'static str, kinds: &'static [OutcomeKind], runs: &'static [usize]) -> Death {
+const fn death(
+    point: &'static str,
+    kinds: &'static [OutcomeKind],
+    runs: &'static [usize],
+) -> Death {
     Death { point, kinds, runs }
 }
 
 #[tokio::test]
-async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at_most_and_says_what_became_of_it() {
+async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at_most_and_says_what_became_of_it()
+ {
     use OutcomeKind::{Finished, Interrupted};
     let deaths = [
         // The job is not in the journal yet: it is offered again and runs.
@@ -160,13 +181,16 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
         let root = tempfile::tempdir().expect("a directory");
         let marks = root.path().join("marks");
         let mut minion = Process::start_with(&cluster, root.path(), &format!("{point}=abort"));
-        let job = cluster.job("cmd.run", vec![json!(format!("echo run >> {}; echo done", marks.display()))]);
+        let job = cluster
+            .job("cmd.run", vec![json!(format!("echo run >> {}; echo done", marks.display()))]);
         let mut died = false;
         for _ in 0..600 {
             master.offer(&job, &master.identity);
             tokio::time::sleep(Duration::from_millis(50)).await;
-            // Who dies is the agent, or its supervisor: then the agent lives and tells what it left.
-            died = minion.0.try_wait().expect("ours").is_some() || cluster.truth().returns.contains_key(&job.jid);
+            // Who dies is the agent, or its supervisor: then the agent lives and tells what it
+            // left.
+            died = minion.0.try_wait().expect("ours").is_some()
+                || cluster.truth().returns.contains_key(&job.jid);
             if died {
                 break;
             }
@@ -194,16 +218,18 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
     answers(&mut cluster, &master).await;
     let pid = Pid::from_raw(i32::try_from(minion.0.id()).expect("a pid"));
     let before = getrlimit(Resource::Nofile);
-    // The limit is for numbers, not for how many there are: from the lowest free one on, what is open stays open and nothing else can
-    // be opened. Some are taken for a moment only.
-    let is_free = |number: &u64| !Path::new(&format!("/proc/{}/fd/{number}", minion.0.id())).exists();
+    // The limit is for numbers, not for how many there are: from the lowest free one on, what is
+    // open stays open and nothing else can be opened. Some are taken for a moment only.
+    let is_free =
+        |number: &u64| !Path::new(&format!("/proc/{}/fd/{number}", minion.0.id())).exists();
     let mut lowest = u64::MAX;
     for _ in 0..50 {
         lowest = lowest.min((0..).find(is_free).expect("there is an end"));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     prlimit(pid, Resource::Nofile, Rlimit { current: Some(lowest), ..before }).expect("ours");
-    let refused = cluster.job("cmd.run", vec![json!(format!("echo run >> {}/marks", root.path().display()))]);
+    let refused =
+        cluster.job("cmd.run", vec![json!(format!("echo run >> {}/marks", root.path().display()))]);
     master.offer(&refused, &master.identity);
     let outcome = cluster.outcome(refused.jid).await;
     let told = outcome.value.to_string();
@@ -226,8 +252,9 @@ async fn an_idle_minion_is_small() {
     let root = tempfile::tempdir().expect("a directory");
     let minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
-    // A release build is to have 12 MiB with its program, which `ops/bench fleet` measures. How many pages of a program without
-    // optimisation are resident says nothing about it; what it holds by itself does.
+    // A release build is to have 12 MiB with its program, which `ops/bench fleet` measures. How
+    // many pages of a program without optimisation are resident says nothing about it; what it
+    // holds by itself does.
     let memory = minion.memory();
     println!("an idle minion holds {} KiB", memory / 1024);
     assert!(memory < 6 * 1024 * 1024, "{memory} bytes");
@@ -239,7 +266,8 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| {
-        std::fs::write(root.path().join(name), text.replace("TMP", &root.path().to_string_lossy())).expect("written");
+        std::fs::write(root.path().join(name), text.replace("TMP", &root.path().to_string_lossy()))
+            .expect("written");
     };
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
@@ -257,9 +285,13 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     std::fs::create_dir(root.path().join("minion.d")).expect("made");
     write(
         "minion.d/a.yaml",
-        "file_client: local\nfile_roots: {base: [TMP]}\npillar_roots: {base: [TMP]}\ngrains: {role: web}",
+        "file_client: local\n\
+         file_roots: {base: [TMP]}\n\
+         pillar_roots: {base: [TMP]}\n\
+         grains: {role: web}",
     );
-    let waits = "echo first >> TMP/log; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done: cmd.run\n";
+    let waits =
+        "echo first >> TMP/log; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done: cmd.run\n";
     write("a.sls", &[waits, "echo {{ grains.role }} >> TMP/log: cmd.run\n"].concat());
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
@@ -272,7 +304,11 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     master.offer(&job, &master.identity);
     write("gate", "");
     let outcome = cluster.outcome(job.jid).await;
-    assert_eq!((outcome.retcode, outcome.value.as_object().map(|states| states.len())), (0, Some(2)), "{outcome:?}");
+    assert_eq!(
+        (outcome.retcode, outcome.value.as_object().map(|states| states.len())),
+        (0, Some(2)),
+        "{outcome:?}"
+    );
     assert_eq!(std::fs::read_to_string(root.path().join("log")).expect("read"), "first\nweb\n");
 
     write("top.sls", "base: !hunter2 x");

@@ -8,13 +8,18 @@ use std::time::Duration;
 
 /// Waits until the minion listens to the fan-out of a master that fits, and gives its number.
 async fn listens(minion: &AgentHandle, wanted: impl Fn(MasterId) -> bool, within: u64) -> MasterId {
-    let fits = |status: &Status| status.attached.as_ref().filter(|at| status.subscribed && wanted(at.master)).is_some();
+    let fits = |status: &Status| {
+        status.attached.as_ref().filter(|at| status.subscribed && wanted(at.master)).is_some()
+    };
     let wait = tokio::time::timeout(Duration::from_secs(within), minion.wait_for(fits));
     wait.await.expect("in time").expect("running").attached.expect("attached").master
 }
 
 /// Attaches a minion to one of two masters, makes that one lame, and gives it back.
-async fn attached_to_a_lame_one(lame: Lame, dir: &std::path::Path) -> (Cluster, [Master; 2], AgentHandle, MasterId) {
+async fn attached_to_a_lame_one(
+    lame: Lame,
+    dir: &std::path::Path,
+) -> (Cluster, [Master; 2], AgentHandle, MasterId) {
     let cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let minion = cluster.minion(cluster.config(dir, &[1, 2]));
@@ -26,7 +31,8 @@ async fn attached_to_a_lame_one(lame: Lame, dir: &std::path::Path) -> (Cluster, 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_loses_its_quorum_is_left_for_one_that_has_it() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (_cluster, _masters, minion, first) = attached_to_a_lame_one(Lame::NoQuorum, dir.path()).await;
+    let (_cluster, _masters, minion, first) =
+        attached_to_a_lame_one(Lame::NoQuorum, dir.path()).await;
     listens(&minion, |master| master != first, 15).await;
     minion.stop().await;
 }
@@ -34,7 +40,8 @@ async fn a_master_that_loses_its_quorum_is_left_for_one_that_has_it() {
 #[tokio::test(start_paused = true)]
 async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (mut cluster, masters, minion, first) = attached_to_a_lame_one(Lame::NoQuorum, dir.path()).await;
+    let (mut cluster, masters, minion, first) =
+        attached_to_a_lame_one(Lame::NoQuorum, dir.path()).await;
     for master in &masters {
         cluster.truth().lame.insert(master.id, Lame::NoQuorum);
     }

@@ -1,4 +1,5 @@
-//! The state engine against a running stock Salt, on public trees and random requisites, and on a throwaway machine.
+//! The state engine against a running stock Salt, on public trees and random requisites, and on a
+//! throwaway machine.
 
 use crate::states::side::{answer, difference, is_refusal, list, reference, text};
 use proptest::collection::vec;
@@ -22,11 +23,18 @@ const PILLARS: [&str; 5] = [
 
 /// Stock Salt's answers, in order.
 fn ask_salt(questions: &[Value]) -> Vec<Value> {
-    assert!(Command::new(reference("setup")).stdout(Stdio::null()).status().expect("runs").success(), "no stock Salt");
+    assert!(
+        Command::new(reference("setup")).stdout(Stdio::null()).status().expect("runs").success(),
+        "no stock Salt"
+    );
     let mut input = tempfile::NamedTempFile::new().expect("a file");
     questions.iter().for_each(|question| writeln!(input, "{question}").expect("written"));
-    let output = Command::new(reference("salt-side")).stdin(input.reopen().expect("opens")).output().expect("runs");
-    let answers: Vec<Value> = serde_json::Deserializer::from_slice(&output.stdout).into_iter().flatten().collect();
+    let output = Command::new(reference("salt-side"))
+        .stdin(input.reopen().expect("opens"))
+        .output()
+        .expect("runs");
+    let answers: Vec<Value> =
+        serde_json::Deserializer::from_slice(&output.stdout).into_iter().flatten().collect();
     assert_eq!(answers.len(), questions.len(), "{}", String::from_utf8_lossy(&output.stderr));
     answers
 }
@@ -46,7 +54,11 @@ impl Tally {
         match difference(&timeless(salt), &without_supervisord(timeless(ours))) {
             None if is_refusal(salt) => self.refused_by_both += 1,
             None => self.equal += 1,
-            Some(_) if ours["refused"].as_str().is_some_and(|message| message.contains("the renderer 'py")) => {
+            Some(_)
+                if ours["refused"]
+                    .as_str()
+                    .is_some_and(|message| message.contains("the renderer 'py")) =>
+            {
                 self.python += 1
             }
             Some(how) => self.different.push(format!("{name} {how}")),
@@ -57,16 +69,24 @@ impl Tally {
 /// One formula names its backups by the second in which it is rendered.
 fn timeless(answer: &Value) -> Value {
     let whole = answer.to_string();
-    let parts =
-        whole.split(".backup@").map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit() || "-_:".contains(c)));
+    let parts = whole
+        .split(".backup@")
+        .map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit() || "-_:".contains(c)));
     serde_json::from_str(&parts.collect::<Vec<_>>().join(".backup@")).expect("JSON")
 }
 
-/// Salt 3008 has dropped the module `supervisord`. It finds no `mod_watch` for these states, and compiles their `watch` to `require`.
+/// Salt 3008 has dropped the module `supervisord`. It finds no `mod_watch` for these states, and
+/// compiles their `watch` to `require`.
 fn without_supervisord(mut low_state: Value) -> Value {
-    for state in low_state.as_array_mut().into_iter().flatten().filter(|state| state["state"] == "supervisord") {
+    for state in low_state
+        .as_array_mut()
+        .into_iter()
+        .flatten()
+        .filter(|state| state["state"] == "supervisord")
+    {
         if let Some(watch) = state.as_object_mut().and_then(|state| state.shift_remove("watch")) {
-            state["require"] = list(&state["require"]).iter().chain(list(&watch)).cloned().collect();
+            state["require"] =
+                list(&state["require"]).iter().chain(list(&watch)).cloned().collect();
         }
     }
     low_state
@@ -78,14 +98,18 @@ fn surroundings(tree: &Path) -> Value {
     let name = tree.file_name().expect("a name").to_string_lossy().replace("-formula", "");
     let mut around = json!({"roots": [root], "timeout_s": 1800});
     if name == "postgres" {
-        // The formula asks whether Salt has this module, which it has where psql happens to be installed.
+        // The formula asks whether Salt has this module, which it has where psql happens to be
+        // installed.
         around["options"] = json!({"disable_modules": ["postgres"]});
     }
-    match PILLARS.iter().map(|place| tree.join(place.replace("NAME", &name))).find(|pillar| pillar.exists()) {
+    match PILLARS
+        .iter()
+        .map(|place| tree.join(place.replace("NAME", &name)))
+        .find(|pillar| pillar.exists())
+    {
         Some(dir) if dir.is_dir() => around["pillar_roots"] = json!([dir]),
         Some(file) => {
-            around["pillar_files"] =
-                json!({"top.sls": "base: {'*': [data]}", "data.sls": std::fs::read_to_string(file).expect("text")})
+            around["pillar_files"] = json!({"top.sls": "base: {'*': [data]}", "data.sls": std::fs::read_to_string(file).expect("text")})
         }
         None => {}
     }
@@ -98,17 +122,24 @@ fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
     let question = |own: Value| -> Value {
         [&around, &own].into_iter().filter_map(|map| map.as_object().cloned()).flatten().collect()
     };
-    let listed = ask_salt(&[question(json!({"do": "call", "function": "cp.list_states"}))]).remove(0);
+    let listed =
+        ask_salt(&[question(json!({"do": "call", "function": "cp.list_states"}))]).remove(0);
     let is_state = |name: &&Value| {
-        *name != "top" && !["test.", "tests.", ".", "_"].iter().any(|other| text(name).starts_with(other))
+        *name != "top"
+            && !["test.", "tests.", ".", "_"].iter().any(|other| text(name).starts_with(other))
     };
     let names: Vec<&Value> = list(&listed["value"]).iter().filter(is_state).collect();
     assert!(!names.is_empty(), "{}: {listed}", tree.display());
-    // A question for each SLS, since Salt keeps what templates change in the pillar from one to the next.
-    let lows: Vec<Value> = names.iter().map(|name| question(json!({"do": "lowstate", "runs": [[name]]}))).collect();
+    // A question for each SLS, since Salt keeps what templates change in the pillar from one to the
+    // next.
+    let lows: Vec<Value> =
+        names.iter().map(|name| question(json!({"do": "lowstate", "runs": [[name]]}))).collect();
     let of_salt = ask_salt(&lows);
     let mut templates = Vec::new();
-    for state in of_salt.iter().flat_map(|answer| list(&answer["lows"][0])).filter(|state| state["template"] == "jinja")
+    for state in of_salt
+        .iter()
+        .flat_map(|answer| list(&answer["lows"][0]))
+        .filter(|state| state["template"] == "jinja")
     {
         let mut sources = list(&state["source"])
             .iter()
@@ -134,7 +165,10 @@ fn tally(questions: &[Value], of_salt: &[Value], asked: &str, answered: &str) ->
     let mut tally = Tally::default();
     for (question, salt) in questions.iter().zip(of_salt) {
         let ours = answer(question);
-        assert!(salt[answered].is_array() && ours[answered].is_array(), "Salt: {salt}\nours: {ours}");
+        assert!(
+            salt[answered].is_array() && ours[answered].is_array(),
+            "Salt: {salt}\nours: {ours}"
+        );
         for (at, name) in list(&question[asked]).iter().enumerate() {
             tally.add(name, &salt[answered][at], &ours[answered][at]);
         }
@@ -144,7 +178,8 @@ fn tally(questions: &[Value], of_salt: &[Value], asked: &str, answered: &str) ->
 
 #[test]
 fn public_trees_render_and_compile_as_in_salt() {
-    let dir = std::env::var_os("SALTERN_FORMULAS").expect("SALTERN_FORMULAS names public trees: see ops/docs/guide/states.md");
+    let dir = std::env::var_os("SALTERN_FORMULAS")
+        .expect("SALTERN_FORMULAS names public trees: see ops/docs/guide/states.md");
     let mut trees: Vec<PathBuf> =
         std::fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path()).collect();
     trees.sort();
@@ -155,7 +190,8 @@ fn public_trees_render_and_compile_as_in_salt() {
         for (what, Tally { equal, refused_by_both, python, different }) in compare(&tree) {
             let count = different.len();
             println!(
-                "{name:22} {what:9} {equal:3} equal, {refused_by_both} refused by both, {python} need Python, {count} differ"
+                "{name:22} {what:9} {equal:3} equal, {refused_by_both} refused by both, \
+                 {python} need Python, {count} differ"
             );
             all.extend(different.iter().map(|how| format!("{name}, {what}: {how}")));
         }
@@ -166,10 +202,16 @@ fn public_trees_render_and_compile_as_in_salt() {
 /// An SLS of test states in any order, whose requisites go in no circle.
 fn random_sls() -> impl Strategy<Value = String> {
     let functions = select(
-        &["succeed_with_changes", "succeed_without_changes", "nop", "fail_with_changes", "fail_without_changes"][..],
+        &[
+            "succeed_with_changes",
+            "succeed_without_changes",
+            "nop",
+            "fail_with_changes",
+            "fail_without_changes",
+        ][..],
     );
-    let kinds = "require require_any watch watch_any onchanges onchanges_any onfail onfail_any onfail_all listen \
-                 require_in watch_in onchanges_in onfail_in listen_in prereq";
+    let kinds = "require require_any watch watch_any onchanges onchanges_any onfail onfail_any \
+                 onfail_all listen require_in watch_in onchanges_in onfail_in listen_in prereq";
     let extras = [
         json!({"order": 1}),
         json!({"order": "last"}),
@@ -177,14 +219,20 @@ fn random_sls() -> impl Strategy<Value = String> {
         json!({"names": ["b", "a"]}),
         json!({"unless": "true"}),
     ];
-    let requisites = vec((select(kinds.split(' ').collect::<Vec<_>>()), vec(1..6_usize, 1..3)), 0..3);
+    let requisites =
+        vec((select(kinds.split(' ').collect::<Vec<_>>()), vec(1..6_usize, 1..3)), 0..3);
     let states = vec((functions, requisites, 0..15_usize), 20).prop_map(move |states| {
-        let declare = |(at, (function, requisites, extra)): (usize, &(&str, Vec<(&str, Vec<usize>)>, usize))| {
+        let declare = |(at, (function, requisites, extra)): (
+            usize,
+            &(&str, Vec<(&str, Vec<usize>)>, usize),
+        )| {
             let requisites = requisites.iter().map(|(kind, distances)| {
                 let forward = kind.ends_with("_in") || *kind == "prereq";
-                let others =
-                    distances.iter().map(|distance| if forward { at + distance } else { at.wrapping_sub(*distance) });
-                // The target of a prereq has no requisites: one on the state that waits for its trial would close a circle.
+                let others = distances.iter().map(|distance| {
+                    if forward { at + distance } else { at.wrapping_sub(*distance) }
+                });
+                // The target of a prereq has no requisites: one on the state that waits for its
+                // trial would close a circle.
                 let prefix = if *kind == "prereq" { "plain" } else { "state" };
                 (
                     kind.to_string(),
@@ -194,9 +242,13 @@ fn random_sls() -> impl Strategy<Value = String> {
                         .collect(),
                 )
             });
-            let arguments = requisites.collect::<Map>().into_iter().map(|(kind, others)| json!({kind: others}));
+            let arguments =
+                requisites.collect::<Map>().into_iter().map(|(kind, others)| json!({kind: others}));
             let arguments: Value = arguments.chain(extras.get(*extra).cloned()).collect();
-            [format!("state{at}: {{test.{function}: {arguments}}}\n"), format!("plain{at}: test.{function}\n")]
+            [
+                format!("state{at}: {{test.{function}: {arguments}}}\n"),
+                format!("plain{at}: test.{function}\n"),
+            ]
         };
         states.iter().enumerate().flat_map(declare).collect::<Vec<_>>()
     });
@@ -214,7 +266,13 @@ fn random_requisites_give_salts_order_and_results() {
     // Salt lists requisites in comments and changes in the order of a set.
     let outline = |answer: &Value| -> Value {
         let line = |state: &Value| {
-            format!("{} {} {} changed={}", state["id"], state["name"], state["result"], state["changes"] != json!({}))
+            format!(
+                "{} {} {} changed={}",
+                state["id"],
+                state["name"],
+                state["result"],
+                state["changes"] != json!({})
+            )
         };
         list(&answer["states"]).iter().map(line).collect()
     };
@@ -234,22 +292,33 @@ fn random_requisites_give_salts_order_and_results() {
 #[test]
 fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes() {
     let tree = tempfile::tempdir().expect("a directory");
-    let sls = "unzip: pkg.installed\nbash: pkg.installed\ncurl: pkg.installed\n\
-               one transaction: {cmd.run: [name: grep ^Install /var/log/apt/history.log | grep unzip | grep -q curl]}\n\
-               no-such-package: pkg.installed\ngit: pkg.installed\n";
+    let sls = "unzip: pkg.installed\n\
+               bash: pkg.installed\n\
+               curl: pkg.installed\n\
+               one transaction: {cmd.run: [name: grep ^Install /var/log/apt/history.log | \
+               grep unzip | grep -q curl]}\n\
+               no-such-package: pkg.installed\n\
+               git: pkg.installed\n";
     std::fs::write(tree.path().join("a.sls"), sls).expect("written");
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
     let mut machine = Command::new(reference("machine"));
     machine.arg("-m").arg(format!("{}:/srv/salt", tree.path().display()));
-    machine.arg("-m").arg(format!("{}:/opt/ours", program.parent().expect("a directory").display()));
-    let line = "-p unzip -p curl -p git env SALTERN_MINION_STATE_AGGREGATE=true /opt/ours/saltern-minion call -o json state.apply a";
+    machine
+        .arg("-m")
+        .arg(format!("{}:/opt/ours", program.parent().expect("a directory").display()));
+    let line = "-p unzip -p curl -p git env SALTERN_MINION_STATE_AGGREGATE=true \
+                /opt/ours/saltern-minion call -o json state.apply a";
     let output = machine.args(line.split(' ')).output().expect("runs");
     let said = String::from_utf8_lossy(&output.stderr);
     let json = &said[said.find('{').expect(&said)..];
-    let run: Value = serde_json::Deserializer::from_str(json).into_iter().flatten().next().expect(&said);
+    let run: Value =
+        serde_json::Deserializer::from_str(json).into_iter().flatten().next().expect(&said);
     let states = run["local"].as_object().expect(&said).values();
-    let seen: Vec<_> =
-        states.map(|state| (state["result"] == true, state["changes"].get(text(&state["name"])).is_some())).collect();
+    let seen: Vec<_> = states
+        .map(|state| {
+            (state["result"] == true, state["changes"].get(text(&state["name"])).is_some())
+        })
+        .collect();
     assert_eq!(
         seen,
         [(true, true), (true, false), (true, true), (true, false), (false, false), (true, true)],

@@ -37,8 +37,12 @@ impl Masters for UntilFirstChange {
             return Box::new(|| Err("the masters are gone".into()));
         }
         let Request::Master(Call::Pillar(_)) = request else { return self.files.request(request) };
-        let bytes = encode(&Pillar { data: pack(&from_json(&json!({"port": 80}), false)), ..Pillar::default() });
-        let part = PillarPart { digest: blake3::hash(&bytes).into(), len: bytes.len() as u64, bytes };
+        let bytes = encode(&Pillar {
+            data: pack(&from_json(&json!({"port": 80}), false)),
+            ..Pillar::default()
+        });
+        let part =
+            PillarPart { digest: blake3::hash(&bytes).into(), len: bytes.len() as u64, bytes };
         Box::new(|| Ok(Response::Master(Ok(Answer::Pillar(part)))))
     }
 }
@@ -54,9 +58,11 @@ struct Ran {
 fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
     let root = tempfile::tempdir().expect("a directory");
     let sls = format!(
-        "{{/first: {{file.managed: [contents: a, reload_modules: True]}},\n ping: {{module.run: [test.ping: []]}},\n /last: {{{state}}}}}"
+        "{{/first: {{file.managed: [contents: a, reload_modules: True]}},\n ping: {{module.run: \
+         [test.ping: []]}},\n /last: {{{state}}}}}"
     );
-    let files = Master::of(&[&FILES[..], more_files, &[("run.sls", sls.as_bytes())]].concat(), SOUND);
+    let files =
+        Master::of(&[&FILES[..], more_files, &[("run.sls", sls.as_bytes())]].concat(), SOUND);
     let first = root.path().join("first");
     let site = Site {
         root: root.path().into(),
@@ -71,10 +77,25 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: 1 << 20,
     };
-    let call = Invocation { function: "state.apply".into(), arguments: vec!["run".into()], ..Invocation::default() };
-    let returned = Engine::at(context, StateSettings::default(), site).call(&call).expect("a return");
-    let fetched = files.take_reads().into_iter().filter(|read| read.length > 0).flat_map(|read| read.objects).collect();
-    Ran { began: first.exists(), retcode: returned.retcode, said: format!("{state}: {}", returned.value), fetched }
+    let call = Invocation {
+        function: "state.apply".into(),
+        arguments: vec!["run".into()],
+        ..Invocation::default()
+    };
+    let returned =
+        Engine::at(context, StateSettings::default(), site).call(&call).expect("a return");
+    let fetched = files
+        .take_reads()
+        .into_iter()
+        .filter(|read| read.length > 0)
+        .flat_map(|read| read.objects)
+        .collect();
+    Ran {
+        began: first.exists(),
+        retcode: returned.retcode,
+        said: format!("{state}: {}", returned.value),
+        fetched,
+    }
 }
 
 #[test]
@@ -96,12 +117,19 @@ fn a_run_that_lacks_something_does_not_start_and_says_where() {
         ("cmd.script: [name: 'salt://absent --flag']", absent),
         ("file.managed: [contents_pillar: [port, nokey]]", key),
         (
-            "file.accumulated: [filename: /a, text: a, require_in: [file: /a]]}, /a: {file.managed: [contents_pillar: nokey]",
+            "file.accumulated: [filename: /a, text: a, require_in: [file: /a]]}, /a: \
+             {file.managed: [contents_pillar: nokey]",
             key,
         ),
         ("file.serialize: [dataset_pillar: nokey]", key),
-        ("file.managed: [source: ['salt://absent', 'salt://broken.jinja'], template: jinja]", broken),
-        ("file.managed: [contents: \"{{ '{%' }} include 'broken.jinja' %}\", template: jinja]", broken),
+        (
+            "file.managed: [source: ['salt://absent', 'salt://broken.jinja'], template: jinja]",
+            broken,
+        ),
+        (
+            "file.managed: [contents: \"{{ '{%' }} include 'broken.jinja' %}\", template: jinja]",
+            broken,
+        ),
         ("file.append: [source: 'salt://broken.jinja']", broken),
         ("file.recurse: [source: 'salt://', template: jinja]", broken),
         ("cmd.script: [name: 'salt://broken.jinja --flag', template: jinja]", broken),
@@ -127,7 +155,8 @@ fn a_run_that_has_started_needs_no_master() {
         "file.managed: [contents_pillar: port]",
         "file.absent: [source: 'salt://absent']",
         "file.append: [name: /first, source: 'salt://includes.jinja']",
-        "file.recurse: [source: 'salt://', template: jinja, exclude_pat: [broken.jinja, pops.jinja]]",
+        "file.recurse: [source: 'salt://', template: jinja, exclude_pat: [broken.jinja, \
+         pops.jinja]]",
         "cmd.script: [name: 'salt://script --flag']",
         "cmd.wait_script: [name: 'salt://absent']",
     ];
@@ -147,6 +176,10 @@ fn fallbacks_and_large_files_behind_a_condition_are_not_fetched() {
         ("file.managed: [source: 'salt://installer']", "installer", true),
     ] {
         let Ran { retcode, said, fetched, .. } = run(state, &[("installer", &installer)]);
-        assert_eq!((retcode, fetched.contains(&ObjectName::Path(file.into()))), (0, is_fetched), "{said}");
+        assert_eq!(
+            (retcode, fetched.contains(&ObjectName::Path(file.into()))),
+            (0, is_fetched),
+            "{said}"
+        );
     }
 }

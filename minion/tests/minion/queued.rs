@@ -1,4 +1,5 @@
-//! A minion that starts is offered the jobs that waited for it before its master has proved that the master list is the newest.
+//! A minion that starts is offered the jobs that waited for it before its master has proved that
+//! the master list is the newest.
 
 use crate::common::{Cluster, ORDINAL};
 use saltern_wire::crypto::Signed;
@@ -11,14 +12,20 @@ async fn a_starting_minion_stays_with_a_master_that_offers_hundreds_of_jobs() {
     let master = cluster.master(1).await;
     let first = cluster.job("test.ping", vec![]);
     let last = cluster.job("test.ping", vec![]);
-    let offer = |job| ToMinion::Offer(Offer { job: Signed::new(job, &master.identity), remaining_ms: 60_000 });
+    let offer = |job| {
+        ToMinion::Offer(Offer { job: Signed::new(job, &master.identity), remaining_ms: 60_000 })
+    };
     let accepted = ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: ORDINAL });
-    cluster.truth().before_proof = [vec![accepted], vec![offer(&first); 300], vec![offer(&last)]].concat();
+    cluster.truth().before_proof =
+        [vec![accepted], vec![offer(&first); 300], vec![offer(&last)]].concat();
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     assert!(cluster.outcome(first.jid).await.success);
     master.offer(&last, &master.identity);
-    assert!(cluster.outcome(last.jid).await.success, "a dropped offer is taken when it comes again");
+    assert!(
+        cluster.outcome(last.jid).await.success,
+        "a dropped offer is taken when it comes again"
+    );
     assert_eq!(cluster.truth().attaches, 1);
     minion.stop().await;
 }

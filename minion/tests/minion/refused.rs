@@ -11,8 +11,9 @@ use serde_json::json;
 use std::time::Duration;
 
 async fn ready(minion: &AgentHandle) {
-    let wait =
-        minion.wait_for(|status| status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. })));
+    let wait = minion.wait_for(|status| {
+        status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. }))
+    });
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }
 
@@ -24,11 +25,13 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     ready(&minion).await;
     cluster.publish_master_list(2, 5, &[1, 2]);
-    // Time goes on once every task is idle: the minion knows the master list before the first offer.
+    // Time goes on once every task is idle: the minion knows the master list before the first
+    // offer.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let stranger = Identity::from_seed([99; 32]);
     let mut make = |change: &dyn Fn(&mut Job)| {
-        let mut job = cluster.job("cmd.run", vec![json!(format!("touch {}/ran", dir.path().display()))]);
+        let mut job =
+            cluster.job("cmd.run", vec![json!(format!("touch {}/ran", dir.path().display()))]);
         job.generation = 2;
         change(&mut job);
         job
@@ -50,7 +53,10 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
             master.offer(&unknown, &stranger);
             master.offer(&old, &masters[0].identity);
             master.offer_changed(&other, &changed, &masters[0].identity);
-            master.tell(ToMinion::Offer(Offer { job: Signed::new(&late, &masters[0].identity), remaining_ms: 0 }));
+            master.tell(ToMinion::Offer(Offer {
+                job: Signed::new(&late, &masters[0].identity),
+                remaining_ms: 0,
+            }));
         }
         master.offer(&good, &masters[0].identity);
     }
@@ -64,16 +70,21 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         ("job_expired", 3),
         ("master_list_older", 1),
     ];
-    // The two masters use separate links: the answer through one says nothing of what the other one still carries.
+    // The two masters use separate links: the answer through one says nothing of what the other one
+    // still carries.
     let mut counts = Value::Null;
-    let count = |counts: &Value, reason: &str| counts.get(reason).and_then(Value::as_u64).unwrap_or(0);
+    let count =
+        |counts: &Value, reason: &str| counts.get(reason).and_then(Value::as_u64).unwrap_or(0);
     for _ in 0..200 {
         tokio::time::sleep(Duration::from_millis(100)).await;
         let mut ask = cluster.job("status.refusals", vec![]);
         ask.generation = 2;
         masters.iter().for_each(|master| master.offer(&ask, &masters[0].identity));
-        // These masters offer once; what is lost while the minion changes between them is asked again.
-        let Ok(outcome) = tokio::time::timeout(Duration::from_secs(5), cluster.outcome(ask.jid)).await else {
+        // These masters offer once; what is lost while the minion changes between them is asked
+        // again.
+        let Ok(outcome) =
+            tokio::time::timeout(Duration::from_secs(5), cluster.outcome(ask.jid)).await
+        else {
             continue;
         };
         counts = outcome.value;

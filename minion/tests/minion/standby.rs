@@ -1,5 +1,5 @@
-//! Tests of a minion's second session: it waits with another master, and takes over when the first one is gone, or when a
-//! master asks for it.
+//! Tests of a minion's second session: it waits with another master, and takes over when the first
+//! one is gone, or when a master asks for it.
 
 use crate::common::{Cluster, Lame, Master};
 use saltern_minion::{AgentHandle, Status};
@@ -12,13 +12,15 @@ use std::time::Duration;
 /// Waits until the minion works and its second session waits.
 async fn ready(minion: &AgentHandle) -> Status {
     let accepted = |status: &Status| matches!(status.standing, Some(KeyStatus::Accepted { .. }));
-    let wait = minion.wait_for(|status| status.subscribed && accepted(status) && status.standby.is_some());
+    let wait =
+        minion.wait_for(|status| status.subscribed && accepted(status) && status.standby.is_some());
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running")
 }
 
 async fn attached_to(minion: &AgentHandle, master: MasterId) -> Status {
     let wait = minion.wait_for(|status| {
-        status.subscribed && status.attached.as_ref().is_some_and(|attached| attached.master == master)
+        status.subscribed
+            && status.attached.as_ref().is_some_and(|attached| attached.master == master)
     });
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running")
 }
@@ -157,8 +159,16 @@ async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost
     let standby = standby_of(&before);
     let third = MasterId(6 - primary.0 - standby.0);
     cluster.truth().lame.insert(third, Lame::NoGrant);
-    of(&masters, primary).tell(ToMinion::Move { to: Some(third), reason: MoveReason::Asked, within_ms: 3_000 });
-    cluster.until("the attempt", |truth| truth.roles.iter().any(|(master, _)| *master == third).then_some(())).await;
+    of(&masters, primary).tell(ToMinion::Move {
+        to: Some(third),
+        reason: MoveReason::Asked,
+        within_ms: 3_000,
+    });
+    cluster
+        .until("the attempt", |truth| {
+            truth.roles.iter().any(|(master, _)| *master == third).then_some(())
+        })
+        .await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let now = minion.status();
     assert_eq!((primary_of(&now), now.subscribed), (primary, true));
@@ -187,10 +197,18 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
         // Asked again meanwhile, it does not come before its slot.
         of(&masters, primary).tell(wish);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(primary_of(&minion.status()), primary, "it works through the old one while it waits");
+        assert_eq!(
+            primary_of(&minion.status()),
+            primary,
+            "it works through the old one while it waits"
+        );
         tokio::time::sleep(Duration::from_secs(3)).await;
         let now = minion.status();
-        assert_eq!((primary_of(&now), now.subscribed), (if moves { third } else { primary }, true), "{wait_ms} ms");
+        assert_eq!(
+            (primary_of(&now), now.subscribed),
+            (if moves { third } else { primary }, true),
+            "{wait_ms} ms"
+        );
         minion.stop().await;
     }
 }
@@ -219,7 +237,11 @@ async fn a_draining_master_is_left_for_the_second_session() {
     let before = ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
-    of(&masters, primary).tell(ToMinion::Move { to: None, reason: MoveReason::Drain, within_ms: 10_000 });
+    of(&masters, primary).tell(ToMinion::Move {
+        to: None,
+        reason: MoveReason::Drain,
+        within_ms: 10_000,
+    });
     attached_to(&minion, standby).await;
     minion.stop().await;
 }
@@ -232,23 +254,42 @@ async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_wa
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let home = primary_of(&ready(&minion).await);
     let away = MasterId(3 - home.0);
-    let failback = ToMinion::Move { to: Some(home), reason: MoveReason::Failback, within_ms: 10_000 };
+    let failback =
+        ToMinion::Move { to: Some(home), reason: MoveReason::Failback, within_ms: 10_000 };
     // It drains, and comes back.
-    of(&masters, home).tell(ToMinion::Move { to: None, reason: MoveReason::Drain, within_ms: 10_000 });
+    of(&masters, home).tell(ToMinion::Move {
+        to: None,
+        reason: MoveReason::Drain,
+        within_ms: 10_000,
+    });
     attached_to(&minion, away).await;
     ready(&minion).await;
     let preferred = SessionRole::Standby { primary: away, preferred: true };
-    cluster.until("the wish to go home", |truth| truth.roles.contains(&(home, preferred)).then_some(())).await;
+    cluster
+        .until("the wish to go home", |truth| {
+            truth.roles.contains(&(home, preferred)).then_some(())
+        })
+        .await;
     of(&masters, home).tell_standbys(failback.clone());
     attached_to(&minion, home).await;
     // Sent away by an operator, it stays there.
-    of(&masters, home).tell(ToMinion::Move { to: Some(away), reason: MoveReason::Asked, within_ms: 10_000 });
+    of(&masters, home).tell(ToMinion::Move {
+        to: Some(away),
+        reason: MoveReason::Asked,
+        within_ms: 10_000,
+    });
     attached_to(&minion, away).await;
     ready(&minion).await;
     of(&masters, home).tell_standbys(failback);
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert_eq!(primary_of(&minion.status()), away);
-    let last = cluster.truth().roles.iter().rev().find(|(master, _)| *master == home).map(|(_, role)| *role);
+    let last = cluster
+        .truth()
+        .roles
+        .iter()
+        .rev()
+        .find(|(master, _)| *master == home)
+        .map(|(_, role)| *role);
     assert_eq!(last, Some(SessionRole::Standby { primary: away, preferred: false }));
     minion.stop().await;
 }
@@ -266,15 +307,23 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
         cluster.publish_master_list(1, version, &[gone + 1, 3, new]);
         tokio::time::sleep(Duration::from_secs(40)).await;
         of(&masters, MasterId(gone)).kill();
-        let there = |status: &Status| status.attached.as_ref().is_some_and(|now| now.master != MasterId(gone));
+        let there = |status: &Status| {
+            status.attached.as_ref().is_some_and(|now| now.master != MasterId(gone))
+        };
         let wait = minion.wait_for(|status| status.subscribed && there(status));
-        tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
+        tokio::time::timeout(Duration::from_secs(60), wait)
+            .await
+            .expect("in time")
+            .expect("running");
     }
     minion.stop().await;
     // Started again with a configuration that names no running master.
     let minion = cluster.minion(config);
     let status = ready(&minion).await;
-    assert!([3, 4].contains(&primary_of(&status).0) && [3, 4].contains(&standby_of(&status).0), "{status:?}");
+    assert!(
+        [3, 4].contains(&primary_of(&status).0) && [3, 4].contains(&standby_of(&status).0),
+        "{status:?}"
+    );
     let mut job = cluster.job("test.ping", vec![]);
     job.master = MasterId(3);
     of(&masters, primary_of(&status)).offer(&job, &of(&masters, MasterId(3)).identity);

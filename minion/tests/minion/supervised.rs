@@ -2,8 +2,8 @@
 
 use crate::common::{Cluster, ORDINAL};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use saltern_minion::executor::Work;
 use saltern_minion::dir::Directory;
+use saltern_minion::executor::Work;
 use saltern_minion::supervisor::Supervised;
 use saltern_minion::{Agent, AgentHandle, Config, Executor};
 use saltern_pubsub::disk::SystemDisk;
@@ -30,7 +30,9 @@ async fn until<T>(what: &str, mut wanted: impl FnMut() -> Option<T>) -> T {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), wait).await.unwrap_or_else(|_| panic!("never came: {what}"))
+    tokio::time::timeout(Duration::from_secs(30), wait)
+        .await
+        .unwrap_or_else(|_| panic!("never came: {what}"))
 }
 
 fn dir(root: &Path) -> Directory {
@@ -41,7 +43,10 @@ async fn minion(cluster: &Cluster, config: Config) -> AgentHandle {
     let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, dir(&config.data_dir)));
     let minion = Agent::start(config, cluster.io(), executor).expect("starts");
     let accepted = Some(KeyStatus::Accepted { ordinal: ORDINAL });
-    minion.wait_for(|status| status.subscribed && status.standing == accepted).await.expect("running");
+    minion
+        .wait_for(|status| status.subscribed && status.standing == accepted)
+        .await
+        .expect("running");
     minion
 }
 
@@ -56,7 +61,8 @@ fn pid_of(work: &Work) -> Pid {
 
 /// A process that does not run any more, or waits to be reaped, is gone.
 fn is_gone(pid: Pid) -> bool {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).unwrap_or_default();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero()))
+        .unwrap_or_default();
     test_kill_process(pid).is_err() || status.contains("State:\tZ") || status.is_empty()
 }
 
@@ -120,10 +126,15 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = dir(root.path());
     let job = cluster.job("cmd.run", vec![json!("sleep 0.5; echo done")]);
-    // A shell stands for the agent: the supervisor is its child. A background command of a shell reads a file.
+    // A shell stands for the agent: the supervisor is its child. A background command of a shell
+    // reads a file.
     let input = root.path().join("work");
     std::fs::write(&input, encode(&work(&job))).expect("written");
-    let script = format!("{PROGRAM} supervise --data-dir {} < {} & wait", root.path().display(), input.display());
+    let script = format!(
+        "{PROGRAM} supervise --data-dir {} < {} & wait",
+        root.path().display(),
+        input.display()
+    );
     let mut parent = Command::new("sh").args(["-c", &script]).spawn().expect("started");
     let work = until("the start", || started(root.path(), job.jid)).await;
     parent.kill().expect("killed with -9");
@@ -168,9 +179,11 @@ async fn kill_job_ends_a_command_with_everything_it_started() {
     let root = tempfile::tempdir().expect("a directory");
     let minion = minion(&cluster, cluster.config(root.path(), &[1])).await;
     let child = root.path().join("child");
-    let job = cluster.job("cmd.run", vec![json!(format!("sleep 600 & echo $! > {}; wait", child.display()))]);
+    let job = cluster
+        .job("cmd.run", vec![json!(format!("sleep 600 & echo $! > {}; wait", child.display()))]);
     master.offer(&job, &master.identity);
-    let pid = until("the child", || std::fs::read_to_string(&child).ok()?.trim().parse().ok()).await;
+    let pid =
+        until("the child", || std::fs::read_to_string(&child).ok()?.trim().parse().ok()).await;
     let pid = Pid::from_raw(pid).expect("a pid");
     let kill = cluster.job("saltutil.kill_job", vec![json!(job.jid)]);
     master.offer(&kill, &master.identity);
@@ -184,14 +197,16 @@ async fn kill_job_ends_a_command_with_everything_it_started() {
 async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_called_interrupted() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
-    // With its agent alive, and with its agent dead; a command that keeps its environment, and one that does not.
+    // With its agent alive, and with its agent dead; a command that keeps its environment, and one
+    // that does not.
     for (agent_lives, clean_env) in [(true, false), (true, true), (false, false)] {
         let root = tempfile::tempdir().expect("a directory");
         let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
         let children = root.path().join("children");
         let beats = root.path().join("beats");
         let script = format!(
-            "(while :; do echo beat >> {beats}; sleep 0.05; done) & echo $! $$ > {children}.new; mv {children}.new {children}; wait",
+            "(while :; do echo beat >> {beats}; sleep 0.05; done) & echo $! $$ > {children}.new; \
+             mv {children}.new {children}; wait",
             beats = beats.display(),
             children = children.display()
         );
@@ -202,8 +217,10 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
         }
         master.offer(&job, &master.identity);
         let pids = until("the children", || std::fs::read_to_string(&children).ok()).await;
-        let pids: Vec<Pid> =
-            pids.split_whitespace().map(|pid| Pid::from_raw(pid.parse().expect("a pid")).expect("a pid")).collect();
+        let pids: Vec<Pid> = pids
+            .split_whitespace()
+            .map(|pid| Pid::from_raw(pid.parse().expect("a pid")).expect("a pid"))
+            .collect();
         let work = until("the mark", || started(root.path(), job.jid)).await;
         let first = if agent_lives {
             Some(first)
@@ -224,7 +241,10 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
             minion(&cluster, cluster.config(root.path(), &[1])).await
         };
         assert_eq!(cluster.outcome(job.jid).await.kind, OutcomeKind::Interrupted);
-        assert!(pids.iter().all(|pid| is_gone(*pid)), "they were ended before it was told: {pids:?}");
+        assert!(
+            pids.iter().all(|pid| is_gone(*pid)),
+            "they were ended before it was told: {pids:?}"
+        );
         assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
         minion.stop().await;
     }

@@ -1,8 +1,9 @@
-//! Being asked to end: Ctrl-C, SIGTERM from `kill` or a service manager, and SIGHUP when the terminal goes away.
+//! Being asked to end: Ctrl-C, SIGTERM from `kill` or a service manager, and SIGHUP when the
+//! terminal goes away.
 //!
-//! By default each kills the process. A command that holds something (a running job, a terminal, processes, half a file, the faults of
-//! a drill) waits for [`asked_to_end`] beside its work, and drops what it holds. A program that was told to outlive its terminal
-//! (`nohup`) does.
+//! By default each kills the process. A command that holds something (a running job, a terminal,
+//! processes, half a file, the faults of a drill) waits for [`asked_to_end`] beside its work, and
+//! drops what it holds. A program that was told to outlive its terminal (`nohup`) does.
 
 use std::pin::Pin;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -52,7 +53,8 @@ fn outlives_its_terminal() -> bool {
 /// Reads the mask of ignored signals, in which SIGHUP is the lowest bit.
 fn ignores_hangup(status: &str) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & 1 == 1)
 }
 
 #[cfg(test)]

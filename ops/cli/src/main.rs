@@ -1,5 +1,5 @@
-//! `saltern`: the operator's command line, or one of Salt's where it is called by its name. Everything is in the library, so that
-//! tests reach it.
+//! `saltern`: the operator's command line, or one of Salt's where it is called by its name.
+//! Everything is in the library, so that tests reach it.
 
 use clap::Parser;
 use saltern_cli::cli::{Cli, EXIT_USAGE};
@@ -21,7 +21,8 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Nothing is left to tell if the terminal is gone. clap ends usage errors with 2, which means "no match" here.
+            // Nothing is left to tell if the terminal is gone. clap ends usage errors with 2, which
+            // means "no match" here.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
@@ -31,12 +32,13 @@ fn main() -> ExitCode {
 }
 
 fn run(work: impl Future<Output = u8>) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("ERROR: cannot start: {error}");
-            return ExitCode::from(71);
-        }
-    };
+    let runtime =
+        match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
+            Ok(runtime) => runtime,
+            Err(error) => {
+                eprintln!("ERROR: cannot start: {error}");
+                return ExitCode::from(71);
+            }
+        };
     ExitCode::from(runtime.block_on(work))
 }

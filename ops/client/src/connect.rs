@@ -1,7 +1,7 @@
 //! One request over one connection, and the times it may take.
 //!
-//! A connection serves one request: masters count connections, and an operator's program asks few questions. Its task ends
-//! with the [`Reply`] that holds it.
+//! A connection serves one request: masters count connections, and an operator's program asks few
+//! questions. Its task ends with the [`Reply`] that holds it.
 
 use crate::AttemptError;
 use crate::server::{Server, Token};
@@ -23,11 +23,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time to connect and to finish the TLS handshake: five round trips to the other side of the world.
+/// Time to connect and to finish the TLS handshake: five round trips to the other side of the
+/// world.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Time until the first byte of an answer: longer than a master tries to get a proposal committed (10 s), after which it says
-/// itself that the outcome is unknown.
+/// Time until the first byte of an answer: longer than a master tries to get a proposal committed
+/// (10 s), after which it says itself that the outcome is unknown.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_millis(12_000);
 
 type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -45,7 +46,8 @@ pub struct Ask {
     pub request: Option<RequestId>,
     /// The last event seen, when a stream goes on.
     pub last_event: Option<String>,
-    /// How long the answer is waited for, if the operator said so; a master does not begin a request that the client gave up.
+    /// How long the answer is waited for, if the operator said so; a master does not begin a
+    /// request that the client gave up.
     pub patience: Option<Duration>,
 }
 
@@ -86,7 +88,10 @@ impl Reply {
         match tokio::time::timeout(within, Limited::new(self.body, bytes_max).collect()).await {
             Ok(Ok(collected)) => Ok(collected.to_bytes()),
             Ok(Err(error)) => Err(unreachable(format!("the answer broke off: {error}"), true)),
-            Err(_) => Err(unreachable(format!("the answer did not end within {} s", within.as_secs()), true)),
+            Err(_) => Err(unreachable(
+                format!("the answer did not end within {} s", within.as_secs()),
+                true,
+            )),
         }
     }
 }
@@ -97,7 +102,11 @@ pub async fn send(server: &Server, ask: &Ask) -> Result<Reply, AttemptError> {
 }
 
 /// The same with `upload` as the body. Then the caller decides how long it waits.
-pub(crate) async fn send_stream(server: &Server, ask: &Ask, upload: Option<Body>) -> Result<Reply, AttemptError> {
+pub(crate) async fn send_stream(
+    server: &Server,
+    ask: &Ask,
+    upload: Option<Body>,
+) -> Result<Reply, AttemptError> {
     match server {
         Server::Unix(path) => {
             let stream = connected(UnixStream::connect(path)).await?;
@@ -105,7 +114,15 @@ pub(crate) async fn send_stream(server: &Server, ask: &Ask, upload: Option<Body>
         }
         Server::UnixWith { path, token, authorities } => {
             let stream = connected(UnixStream::connect(path)).await?;
-            exchange(stream, ask, upload, "localhost", token.as_ref().map(Token::bearer), authorities).await
+            exchange(
+                stream,
+                ask,
+                upload,
+                "localhost",
+                token.as_ref().map(Token::bearer),
+                authorities,
+            )
+            .await
         }
         Server::Https { address, tls, token } => {
             let name = ServerName::try_from(address.host().to_owned())
@@ -118,7 +135,8 @@ pub(crate) async fn send_stream(server: &Server, ask: &Ask, upload: Option<Body>
             };
             let stream = connected(open).await?;
             let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
-            let binding = ChannelBinding(exported.map_err(|error| unreachable(error.to_string(), false))?);
+            let binding =
+                ChannelBinding(exported.map_err(|error| unreachable(error.to_string(), false))?);
             let proof = token.as_ref().map(|token| token.header(&binding));
             exchange(stream, ask, upload, &address.to_string(), proof, &[]).await
         }
@@ -134,7 +152,10 @@ async fn connected<S>(open: impl Future<Output = io::Result<S>>) -> Result<S, At
             sent: false,
             forbidden: error.kind() == io::ErrorKind::PermissionDenied,
         }),
-        Err(_) => Err(unreachable(format!("no connection within {} ms", CONNECT_TIMEOUT.as_millis()), false)),
+        Err(_) => Err(unreachable(
+            format!("no connection within {} ms", CONNECT_TIMEOUT.as_millis()),
+            false,
+        )),
     }
 }
 
@@ -164,7 +185,10 @@ where
             Ok(Reply { status: head.status, body, _connection: connection })
         }
         Ok(Err(error)) => Err(broken(&error, true)),
-        Err(_) => Err(unreachable(format!("no answer within {} ms", FIRST_BYTE_TIMEOUT.as_millis()), true)),
+        Err(_) => Err(unreachable(
+            format!("no answer within {} ms", FIRST_BYTE_TIMEOUT.as_millis()),
+            true,
+        )),
     }
 }
 
@@ -174,8 +198,10 @@ fn request(
     authorization: Option<String>,
     authorities: &[Fingerprint],
 ) -> Result<Request<Full<Bytes>>, AttemptError> {
-    let mut builder = Request::builder().method(ask.method.clone()).uri(&ask.target).header(HOST, host);
-    let accept = if ask.target.contains("/events") { "text/event-stream" } else { "application/json" };
+    let mut builder =
+        Request::builder().method(ask.method.clone()).uri(&ask.target).header(HOST, host);
+    let accept =
+        if ask.target.contains("/events") { "text/event-stream" } else { "application/json" };
     builder = builder.header(ACCEPT, accept);
     if ask.body.is_some() {
         builder = builder.header(CONTENT_TYPE, "application/json");
@@ -194,13 +220,16 @@ fn request(
         builder = builder.header(CA_HEADER, fingerprints.join(","));
     }
     if let Some(authorization) = authorization {
-        let mut value = HeaderValue::try_from(authorization)
-            .map_err(|error| AttemptError::Malformed(format!("the token does not fit a header: {error}")))?;
+        let mut value = HeaderValue::try_from(authorization).map_err(|error| {
+            AttemptError::Malformed(format!("the token does not fit a header: {error}"))
+        })?;
         value.set_sensitive(true);
         builder = builder.header(AUTHORIZATION, value);
     }
     let body = Full::new(ask.body.clone().unwrap_or_default());
-    builder.body(body).map_err(|error| AttemptError::Malformed(format!("{:?} is malformed: {error}", ask.target)))
+    builder
+        .body(body)
+        .map_err(|error| AttemptError::Malformed(format!("{:?} is malformed: {error}", ask.target)))
 }
 
 fn unreachable(cause: String, sent: bool) -> AttemptError {

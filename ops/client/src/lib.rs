@@ -5,15 +5,18 @@
 //!          ── events ───────▶ walk ─▶ Events: server-sent events until the stream breaks; the caller asks again
 //! ```
 //!
-//! A server that is silent for a while is not given up: the next one is asked in parallel, and the first answer counts.
+//! A server that is silent for a while is not given up: the next one is asked in parallel, and the
+//! first answer counts.
 //!
-//! **Invariants.** Every write carries one request id over all of its attempts, so asking the next master, or the same one
-//! again, finds the first answer instead of writing twice. Reads hand back the newest revision seen, so that another master
-//! never shows older state than the last one did. A token never crosses the network: an `https` server whose certificate was verified gets
-//! a proof of it that is good on that connection only.
+//! **Invariants.** Every write carries one request id over all of its attempts, so asking the next
+//! master, or the same one again, finds the first answer instead of writing twice. Reads hand back
+//! the newest revision seen, so that another master never shows older state than the last one did.
+//! A token never crosses the network: an `https` server whose certificate was verified gets a proof
+//! of it that is good on that connection only.
 //!
-//! **It refuses** plain `http`, unbounded answers, and to call an unknown outcome a failure: if a write may have happened and
-//! no master confirmed it, the error is [`ApiErrorCode::Unknown`] with the request id that finds out.
+//! **It refuses** plain `http`, unbounded answers, and to call an unknown outcome a failure: if a
+//! write may have happened and no master confirmed it, the error is [`ApiErrorCode::Unknown`] with
+//! the request id that finds out.
 
 pub mod connect;
 mod escape;
@@ -31,22 +34,26 @@ use futures::stream::FuturesUnordered;
 use hyper::Method;
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::io::{Entropy, draw};
-use saltern_wire::{RequestId, LogIndex};
+use saltern_wire::{LogIndex, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Rounds over all servers while the last one ended with an outcome that may change at once (unknown, busy).
+/// Rounds over all servers while the last one ended with an outcome that may change at once
+/// (unknown, busy).
 const ROUNDS_MAX: u32 = 3;
 
-/// Pause before the second round; the third waits twice as long. An election takes about this long on a LAN.
+/// Pause before the second round; the third waits twice as long. An election takes about this long
+/// on a LAN.
 const ROUND_PAUSE: Duration = Duration::from_millis(400);
 
-/// How long a server may be silent before the next one is asked as well. A frozen master accepts connections and says nothing.
+/// How long a server may be silent before the next one is asked as well. A frozen master accepts
+/// connections and says nothing.
 const HEDGE_AFTER: Duration = Duration::from_millis(2_000);
 
-/// How long silent servers are still waited for when all have been asked and one has said that nothing can be done now.
+/// How long silent servers are still waited for when all have been asked and one has said that
+/// nothing can be done now.
 const GRACE: Duration = Duration::from_millis(1_000);
 
 /// Longest answer, in bytes: the returns of one large job.
@@ -80,7 +87,8 @@ pub enum ClientError {
     },
     /// A master answered something that is not the API.
     #[error(
-        "{server} does not answer as a saltern-master does: {cause}; check the address, and that both sides have the same version"
+        "{server} does not answer as a saltern-master does: {cause}; \
+         check the address, and that both sides have the same version"
     )]
     Malformed {
         /// Which server.
@@ -115,7 +123,10 @@ pub enum AttemptError {
 impl AttemptError {
     /// Whether asking all servers again soon may do better.
     fn is_passing(&self) -> bool {
-        matches!(self, Self::Refused(ApiError { code: ApiErrorCode::Unknown | ApiErrorCode::Busy, .. }))
+        matches!(
+            self,
+            Self::Refused(ApiError { code: ApiErrorCode::Unknown | ApiErrorCode::Busy, .. })
+        )
     }
 
     /// Whether a write may have happened in spite of it.
@@ -131,7 +142,10 @@ impl AttemptError {
 /// Whether no other master would say otherwise.
 fn is_final(code: ApiErrorCode) -> bool {
     match code {
-        ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Busy | ApiErrorCode::Internal => false,
+        ApiErrorCode::NoQuorum
+        | ApiErrorCode::Unknown
+        | ApiErrorCode::Busy
+        | ApiErrorCode::Internal => false,
         ApiErrorCode::Invalid
         | ApiErrorCode::NotFound
         | ApiErrorCode::NoMatch
@@ -149,7 +163,8 @@ pub struct Client {
     /// The newest revision seen.
     revision: LogIndex,
     entropy: Arc<dyn Entropy>,
-    /// Given by the operator, to find out about a write whose outcome was unknown. Used for the first write only.
+    /// Given by the operator, to find out about a write whose outcome was unknown. Used for the
+    /// first write only.
     request: Option<RequestId>,
     /// How long an answer is waited for, if the operator said so.
     patience: Option<Duration>,
@@ -161,7 +176,11 @@ pub struct Client {
 
 impl Client {
     /// A client of `servers`, tried in their order.
-    pub fn new(servers: Vec<Server>, entropy: Arc<dyn Entropy>, request: Option<RequestId>) -> Self {
+    pub fn new(
+        servers: Vec<Server>,
+        entropy: Arc<dyn Entropy>,
+        request: Option<RequestId>,
+    ) -> Self {
         Self {
             servers,
             at: 0,
@@ -184,8 +203,9 @@ impl Client {
         self.consistent = consistent;
     }
 
-    /// Allows that a single HTTPS server is a load balancer. The client then repeats a request, under the same request id, after
-    /// every failure that another master might not have. This changes nothing for a client with several servers or a socket.
+    /// Allows that a single HTTPS server is a load balancer. The client then repeats a request,
+    /// under the same request id, after every failure that another master might not have. This
+    /// changes nothing for a client with several servers or a socket.
     pub fn allow_balancer(&mut self) {
         self.may_be_balanced = matches!(self.servers.as_slice(), [Server::Https { .. }]);
     }
@@ -206,7 +226,11 @@ impl Client {
     }
 
     /// Reads `path`; `parameters` must be encoded by [`query`].
-    pub async fn get<T: DeserializeOwned>(&mut self, path: &str, parameters: &str) -> Result<Answer<T>, ClientError> {
+    pub async fn get<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        parameters: &str,
+    ) -> Result<Answer<T>, ClientError> {
         let ask = Ask {
             method: Method::GET,
             target: self.target(path, parameters),
@@ -237,7 +261,10 @@ impl Client {
     }
 
     /// Removes what is at `path`, as one write.
-    pub async fn delete<T: DeserializeOwned>(&mut self, path: &str) -> Result<Answer<T>, ClientError> {
+    pub async fn delete<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+    ) -> Result<Answer<T>, ClientError> {
         self.write(Method::DELETE, path, &()).await
     }
 
@@ -246,7 +273,8 @@ impl Client {
         draw(self.entropy.as_ref())
     }
 
-    /// Opens a stream of server-sent events at `path`. `last_event` is the id of the last one seen, if any.
+    /// Opens a stream of server-sent events at `path`. `last_event` is the id of the last one seen,
+    /// if any.
     pub async fn events(
         &mut self,
         path: &str,
@@ -254,7 +282,14 @@ impl Client {
         last_event: Option<String>,
     ) -> Result<sse::Events, ClientError> {
         let target = self.target(path, parameters);
-        let ask = Ask { method: Method::GET, target, body: None, request: None, last_event, patience: None };
+        let ask = Ask {
+            method: Method::GET,
+            target,
+            body: None,
+            request: None,
+            last_event,
+            patience: None,
+        };
         self.walk(&ask, async |server, ask| {
             let reply = connect::send(server, ask).await?;
             if reply.is_success() { Ok(sse::Events::new(reply)) } else { Err(refusal(reply).await) }
@@ -265,7 +300,14 @@ impl Client {
     /// Asks for `path` and gives the answer as it comes, in pieces.
     pub async fn download(&mut self, path: &str) -> Result<Reply, ClientError> {
         let target = self.target(path, "");
-        let ask = Ask { method: Method::GET, target, body: None, request: None, last_event: None, patience: None };
+        let ask = Ask {
+            method: Method::GET,
+            target,
+            body: None,
+            request: None,
+            last_event: None,
+            patience: None,
+        };
         self.walk(&ask, async |server, ask| {
             let reply = connect::send(server, ask).await?;
             if reply.is_success() { Ok(reply) } else { Err(refusal(reply).await) }
@@ -280,9 +322,15 @@ impl Client {
         body: &B,
     ) -> Result<Answer<T>, ClientError> {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Refused {
-            failure: ApiError::new(ApiErrorCode::Invalid, format!("the request cannot be written as JSON: {error}")),
+            failure: ApiError::new(
+                ApiErrorCode::Invalid,
+                format!("the request cannot be written as JSON: {error}"),
+            ),
         })?;
-        let request = self.request.take().unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())));
+        let request = self
+            .request
+            .take()
+            .unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())));
         let ask = Ask {
             method,
             target: path.to_owned(),
@@ -295,15 +343,20 @@ impl Client {
     }
 
     async fn exchange<T: DeserializeOwned>(&mut self, ask: &Ask) -> Result<Answer<T>, ClientError> {
-        let answer: Answer<T> =
-            self.walk(ask, async |server, ask| answer_of(connect::send(server, ask).await?).await).await?;
+        let answer: Answer<T> = self
+            .walk(ask, async |server, ask| answer_of(connect::send(server, ask).await?).await)
+            .await?;
         self.revision = self.revision.max(answer.revision);
         Ok(answer)
     }
 
     fn target(&self, path: &str, parameters: &str) -> String {
         let mut target = path.to_owned();
-        let revision = if self.revision > LogIndex(0) { format!("revision={}", self.revision) } else { String::new() };
+        let revision = if self.revision > LogIndex(0) {
+            format!("revision={}", self.revision)
+        } else {
+            String::new()
+        };
         let consistent = if self.consistent { "consistent=true" } else { "" };
         for part in [parameters, &revision, consistent] {
             if !part.is_empty() {
@@ -350,22 +403,24 @@ impl Client {
         })
     }
 
-    /// Asks every server at most once. The next one is asked when the last one fails, or when it is silent for
-    /// [`HEDGE_AFTER`]; the silent one may still answer first.
+    /// Asks every server at most once. The next one is asked when the last one fails, or when it is
+    /// silent for [`HEDGE_AFTER`]; the silent one may still answer first.
     async fn round<R>(
         &self,
         ask: &Ask,
         attempt: &impl AsyncFn(&Server, &Ask) -> Result<R, AttemptError>,
     ) -> RoundEnd<R> {
         let count = self.servers.len();
-        let mut waiting: Vec<usize> = (0..count).rev().map(|step| (self.at + step) % count).collect();
+        let mut waiting: Vec<usize> =
+            (0..count).rev().map(|step| (self.at + step) % count).collect();
         let mut asked = FuturesUnordered::new();
         let mut tried = Vec::new();
         loop {
             if asked.is_empty() && waiting.is_empty() {
                 return RoundEnd::Failed(tried);
             }
-            // Who has to be waited for although another master says that nothing can be done gets a short while only.
+            // Who has to be waited for although another master says that nothing can be done gets a
+            // short while only.
             let hopeless = tried.iter().any(|(_, error)| matches!(error, AttemptError::Refused(_)));
             let patience = if hopeless && waiting.is_empty() { GRACE } else { HEDGE_AFTER };
             let ended = tokio::select! {
@@ -382,7 +437,10 @@ impl Client {
                 Some((index, Err(error))) => tried.push((self.servers[index].to_string(), error)),
                 None if waiting.is_empty() => {
                     let cause = "it is silent".to_owned();
-                    tried.push(("others".into(), AttemptError::Unreachable { cause, sent: true, forbidden: false }));
+                    tried.push((
+                        "others".into(),
+                        AttemptError::Unreachable { cause, sent: true, forbidden: false },
+                    ));
                     return RoundEnd::Failed(tried);
                 }
                 None => {}
@@ -404,19 +462,23 @@ enum RoundEnd<R> {
     Failed(Vec<(String, AttemptError)>),
 }
 
-/// What to tell the operator when no master answered. `unsure` names a write that may have happened.
+/// What to tell the operator when no master answered. `unsure` names a write that may have
+/// happened.
 fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> ClientError {
     let causes: Vec<(String, String)> = tried
         .iter()
         .map(|(server, error)| match error {
-            AttemptError::Unreachable { cause, .. } | AttemptError::Malformed(cause) => (server.clone(), cause.clone()),
+            AttemptError::Unreachable { cause, .. } | AttemptError::Malformed(cause) => {
+                (server.clone(), cause.clone())
+            }
             AttemptError::Refused(failure) => (server.clone(), failure.message.clone()),
         })
         .collect();
     if let Some(request) = unsure {
         let message = format!(
             "the outcome is unknown, it may or may not have been written:{}\n\
-             Repeat the same command with --request-id {request} to find out; it is not carried out twice.",
+             Repeat the same command with --request-id {request} to find out; \
+             it is not carried out twice.",
             list(&causes)
         );
         return ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) };
@@ -435,22 +497,29 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
     if let [(server, AttemptError::Malformed(cause))] = tried.as_slice() {
         return ClientError::Malformed { server: server.clone(), cause: cause.clone() };
     }
-    let forbidden = |error: &AttemptError| matches!(error, AttemptError::Unreachable { forbidden: true, .. });
+    let forbidden =
+        |error: &AttemptError| matches!(error, AttemptError::Unreachable { forbidden: true, .. });
     if !tried.is_empty() && tried.iter().all(|(_, error)| forbidden(error)) {
         return ClientError::Forbidden { tried: causes };
     }
-    ClientError::Unreachable { connected: tried.iter().any(|(_, error)| error.is_unsure()), tried: causes }
+    ClientError::Unreachable {
+        connected: tried.iter().any(|(_, error)| error.is_unsure()),
+        tried: causes,
+    }
 }
 
 fn unanswered(tried: &[(String, String)], connected: bool) -> String {
     let tried = list(tried);
     if connected {
         return format!(
-            "no master answered:{tried}\nA master took the question and is busy, frozen or gone: ask again, or name others with --server or SALTERN_SERVER."
+            "no master answered:{tried}\n\
+             A master took the question and is busy, frozen or gone: ask again, \
+             or name others with --server or SALTERN_SERVER."
         );
     }
     format!(
-        "no master is reachable:{tried}\nStart saltern-master on this machine, or name masters with --server or SALTERN_SERVER."
+        "no master is reachable:{tried}\n\
+         Start saltern-master on this machine, or name masters with --server or SALTERN_SERVER."
     )
 }
 
@@ -494,7 +563,11 @@ mod tests {
     }
 
     fn told(tried: Vec<AttemptError>, unsure: bool) -> ClientError {
-        let named = tried.into_iter().enumerate().map(|(n, error)| (format!("unix:///m{n}"), error)).collect();
+        let named = tried
+            .into_iter()
+            .enumerate()
+            .map(|(n, error)| (format!("unix:///m{n}"), error))
+            .collect();
         verdict(named, unsure.then(|| RequestId::from_bytes([7; 16])))
     }
 
@@ -515,15 +588,27 @@ mod tests {
         let unknown = told(vec![unreachable(true), refused(ApiErrorCode::NoQuorum)], true);
         let ClientError::Refused { failure } = &unknown else { panic!("{unknown}") };
         assert_eq!(failure.code, ApiErrorCode::Unknown);
-        assert!(failure.message.contains(&format!("--request-id {}", "07".repeat(16))), "{unknown}");
+        assert!(
+            failure.message.contains(&format!("--request-id {}", "07".repeat(16))),
+            "{unknown}"
+        );
 
-        let locked = AttemptError::Unreachable { cause: "Permission denied".into(), sent: false, forbidden: true };
+        let locked = AttemptError::Unreachable {
+            cause: "Permission denied".into(),
+            sent: false,
+            forbidden: true,
+        };
         assert!(matches!(told(vec![locked], false), ClientError::Forbidden { .. }));
     }
 
     #[test]
     fn only_what_another_master_can_mend_is_asked_again() {
-        for code in [ApiErrorCode::NoQuorum, ApiErrorCode::Unknown, ApiErrorCode::Busy, ApiErrorCode::Internal] {
+        for code in [
+            ApiErrorCode::NoQuorum,
+            ApiErrorCode::Unknown,
+            ApiErrorCode::Busy,
+            ApiErrorCode::Internal,
+        ] {
             assert!(!is_final(code), "{code:?}");
         }
         for code in [

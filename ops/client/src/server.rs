@@ -28,7 +28,9 @@ pub enum ServerAddress {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServerError {
     /// Plain http.
-    #[error("{0:?}: the API is never served without TLS; write https://HOST:{API_PORT} or unix:///PATH")]
+    #[error(
+        "{0:?}: the API is never served without TLS; write https://HOST:{API_PORT} or unix:///PATH"
+    )]
     Plain(String),
     /// A socket path that depends on where one stands.
     #[error("{0:?}: the socket's path must begin with '/'; write unix:///PATH")]
@@ -49,7 +51,9 @@ impl FromStr for ServerAddress {
         if text.starts_with("http://") {
             return Err(ServerError::Plain(shown()));
         }
-        if let Some(path) = text.strip_prefix("unix:").map(|rest| rest.strip_prefix("//").unwrap_or(rest)) {
+        if let Some(path) =
+            text.strip_prefix("unix:").map(|rest| rest.strip_prefix("//").unwrap_or(rest))
+        {
             return if path.starts_with('/') {
                 Ok(Self::Unix(path.into()))
             } else {
@@ -82,7 +86,8 @@ impl fmt::Display for ServerAddress {
 pub struct Token(String);
 
 impl Token {
-    /// From the text of a file or variable; surrounding white space is not part of it. `None` if it cannot stand in a header.
+    /// From the text of a file or variable; surrounding white space is not part of it. `None` if it
+    /// cannot stand in a header.
     pub fn new(text: &str) -> Option<Self> {
         let text = text.trim();
         let fits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
@@ -94,7 +99,8 @@ impl Token {
         TokenProof::new(&self.0, binding).to_string()
     }
 
-    /// Returns the value of the `authorization` header on a unix socket, which has no TLS session to bind a proof to.
+    /// Returns the value of the `authorization` header on a unix socket, which has no TLS session
+    /// to bind a proof to.
     pub(super) fn bearer(&self) -> String {
         format!("Bearer {}", self.0)
     }
@@ -144,7 +150,9 @@ impl Server {
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unix(path) | Self::UnixWith { path, .. } => write!(f, "unix://{}", path.display()),
+            Self::Unix(path) | Self::UnixWith { path, .. } => {
+                write!(f, "unix://{}", path.display())
+            }
             Self::Https { address, .. } => write!(f, "https://{address}"),
         }
     }
@@ -165,7 +173,10 @@ mod tests {
             ("10.0.0.1", "https://10.0.0.1:4511"),
             ("[::1]:7", "https://[::1]:7"),
         ] {
-            assert_eq!(text.parse::<ServerAddress>().map(|server| server.to_string()), Ok(expect.to_owned()));
+            assert_eq!(
+                text.parse::<ServerAddress>().map(|server| server.to_string()),
+                Ok(expect.to_owned())
+            );
         }
         for (text, part) in [
             ("http://m1", "TLS"),

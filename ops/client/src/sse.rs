@@ -1,7 +1,8 @@
 //! Server-sent events: the decoder, and a stream of them that knows when it is dead.
 //!
-//! The format is that of the HTML standard, section 9.2.6: lines `field: value`, an empty line ends an event, lines that
-//! begin with a colon are signs of life. Only `data` and `id` matter here; the API names its events inside the data.
+//! The format is that of the HTML standard, section 9.2.6: lines `field: value`, an empty line ends
+//! an event, lines that begin with a colon are signs of life. Only `data` and `id` matter here; the
+//! API names its events inside the data.
 
 use crate::AttemptError;
 use crate::connect::Reply;
@@ -12,8 +13,8 @@ use std::time::Duration;
 /// Longest event, in bytes: one return of the largest size, written as JSON.
 pub const EVENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// How long a stream may be silent before it counts as broken: two signs of life may be late. A frozen master sends none, and
-/// asking the next one costs nothing.
+/// How long a stream may be silent before it counts as broken: two signs of life may be late. A
+/// frozen master sends none, and asking the next one costs nothing.
 pub const SILENCE_MAX: Duration = Duration::from_millis(3 * EVENTS_KEEPALIVE_MS);
 
 /// One event.
@@ -59,7 +60,11 @@ impl Decoder {
             searched = start;
         }
         self.buffer.drain(..start);
-        if self.buffer.len() + self.event.data.len() > EVENT_BYTES_MAX { Err(EventsError::Large) } else { Ok(out) }
+        if self.buffer.len() + self.event.data.len() > EVENT_BYTES_MAX {
+            Err(EventsError::Large)
+        } else {
+            Ok(out)
+        }
     }
 
     fn line(&mut self, line: &str) -> Option<Event> {
@@ -107,7 +112,12 @@ impl Events {
                 Ok(Some(Ok(chunk))) => chunk,
                 Ok(Some(Err(error))) => return Err(EventsError::Broken(cause(error))),
                 Ok(None) => return Err(EventsError::Broken("it ended".into())),
-                Err(_) => return Err(EventsError::Broken(format!("silent for {} s", SILENCE_MAX.as_secs()))),
+                Err(_) => {
+                    return Err(EventsError::Broken(format!(
+                        "silent for {} s",
+                        SILENCE_MAX.as_secs()
+                    )));
+                }
             };
             self.ready.extend(self.decoder.push(&chunk)?);
         }
@@ -131,8 +141,18 @@ mod tests {
 
     #[test]
     fn events_are_the_same_however_the_bytes_are_cut() {
-        let text = ": hello\n\nevent: return\ndata: {\"a\":1}\nid: 7\n\ndata: two\r\ndata:  lines\r\n\r\ndata\n\nid: 8\n\nretry: 5\n\n";
-        let expect = vec![event("{\"a\":1}", Some("7")), event("two\n lines", None), event("", None)];
+        let text = ": hello\n\n\
+                    event: return\n\
+                    data: {\"a\":1}\n\
+                    id: 7\n\n\
+                    data: two\r\n\
+                    data:  lines\r\n\
+                    \r\n\
+                    data\n\n\
+                    id: 8\n\n\
+                    retry: 5\n\n";
+        let expect =
+            vec![event("{\"a\":1}", Some("7")), event("two\n lines", None), event("", None)];
         for size in 1..=text.len() {
             let mut decoder = Decoder::default();
             let mut events = Vec::new();
@@ -147,7 +167,8 @@ mod tests {
     fn an_endless_event_is_refused() {
         let mut decoder = Decoder::default();
         let piece = vec![b'x'; 1024 * 1024];
-        let pieces = (0..=EVENT_BYTES_MAX / piece.len()).map(|_| decoder.push(&piece)).collect::<Vec<_>>();
+        let pieces =
+            (0..=EVENT_BYTES_MAX / piece.len()).map(|_| decoder.push(&piece)).collect::<Vec<_>>();
         assert_eq!(pieces.last(), Some(&Err(EventsError::Large)));
         assert!(pieces[..10].iter().all(Result::is_ok));
     }

@@ -1,8 +1,9 @@
 //! What the client trusts over `https`: the cluster's CA, by fingerprint or by file.
 //!
-//! With a fingerprint the host name does not matter: the CA signs only masters, and any master may answer. With a
-//! file, the certificate must also name the host. TLS 1.3 only, *ring* only. Certificates are checked at a fixed instant,
-//! because they never expire and a wrong clock should not lock the operator out.
+//! With a fingerprint the host name does not matter: the CA signs only masters, and any master may
+//! answer. With a file, the certificate must also name the host. TLS 1.3 only, *ring* only.
+//! Certificates are checked at a fixed instant, because they never expire and a wrong clock should
+//! not lock the operator out.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
@@ -11,7 +12,9 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +33,8 @@ pub enum Trust<'a> {
 impl Trust<'_> {
     /// Returns the fingerprints of the trusted CAs, for a connection without TLS.
     ///
-    /// Fails if the file cannot be read, or holds no certificate that could be that of a cluster's CA.
+    /// Fails if the file cannot be read, or holds no certificate that could be that of a cluster's
+    /// CA.
     pub fn fingerprints(&self) -> Result<Vec<Fingerprint>, TrustError> {
         let path = match self {
             Self::Fingerprint(fingerprint) => return Ok(vec![*fingerprint]),
@@ -39,8 +43,11 @@ impl Trust<'_> {
 
         let refuse = |cause: String| TrustError::File { path: path.display().to_string(), cause };
         let mut fingerprints = Vec::new();
-        for certificate in CertificateDer::pem_file_iter(path).map_err(|error| refuse(error.to_string()))? {
-            fingerprints.extend(fingerprint_of(&certificate.map_err(|error| refuse(error.to_string()))?));
+        for certificate in
+            CertificateDer::pem_file_iter(path).map_err(|error| refuse(error.to_string()))?
+        {
+            fingerprints
+                .extend(fingerprint_of(&certificate.map_err(|error| refuse(error.to_string()))?));
         }
         if fingerprints.is_empty() {
             Err(refuse("it holds no certificate of an ed25519 key".into()))
@@ -69,12 +76,15 @@ pub enum TrustError {
 /// The TLS settings of a client that trusts `trust`.
 pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
     let provider = Arc::new(ring::default_provider());
-    let builder =
-        ClientConfig::builder_with_details(provider.clone(), Arc::new(Timeless)).with_protocol_versions(&[&TLS13])?;
+    let builder = ClientConfig::builder_with_details(provider.clone(), Arc::new(Timeless))
+        .with_protocol_versions(&[&TLS13])?;
     let mut config = match trust {
         Trust::Fingerprint(fingerprint) => builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Pinned { fingerprint: *fingerprint, provider }))
+            .with_custom_certificate_verifier(Arc::new(Pinned {
+                fingerprint: *fingerprint,
+                provider,
+            }))
             .with_no_client_auth(),
         Trust::File(path) => builder.with_root_certificates(roots(path)?).with_no_client_auth(),
     };
@@ -86,14 +96,17 @@ pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
 fn roots(path: &Path) -> Result<RootCertStore, TrustError> {
     let refuse = |cause: String| TrustError::File { path: path.display().to_string(), cause };
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(path).map_err(|error| refuse(error.to_string()))? {
+    for certificate in
+        CertificateDer::pem_file_iter(path).map_err(|error| refuse(error.to_string()))?
+    {
         let certificate = certificate.map_err(|error| refuse(error.to_string()))?;
         roots.add(certificate).map_err(|error| refuse(error.to_string()))?;
     }
     if roots.is_empty() { Err(refuse("it holds no certificate".into())) } else { Ok(roots) }
 }
 
-/// The instant at which certificates are checked: 2030-01-01, inside the validity of every certificate of a cluster.
+/// The instant at which certificates are checked: 2030-01-01, inside the validity of every
+/// certificate of a cluster.
 #[derive(Debug)]
 struct Timeless;
 
@@ -133,7 +146,9 @@ impl ServerCertVerifier for Pinned {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(ca) = intermediates.iter().find(|certificate| holds(certificate, self.fingerprint)) else {
+        let Some(ca) =
+            intermediates.iter().find(|certificate| holds(certificate, self.fingerprint))
+        else {
             return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
         };
         let mut roots = RootCertStore::empty();

@@ -1,7 +1,8 @@
 //! The actions of a drill, performed.
 //!
-//! **Invariants.** No master is taken down if, with those already down, too few would be left, whatever the plan foresaw. Masters know
-//! what undoes a change of the whole cluster before it is made.
+//! **Invariants.** No master is taken down if, with those already down, too few would be left,
+//! whatever the plan foresaw. Masters know what undoes a change of the whole cluster before it is
+//! made.
 
 use crate::clients::{ANSWER_WITHIN, within};
 use crate::guard::Reason;
@@ -20,7 +21,8 @@ use saltern_wire::api::member::{
     MemberAnswer, MemberChange, MemberRequest, SecretsView, TransferAnswer, TransferRequest,
 };
 use saltern_wire::api::{
-    ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView, MinionView, Presence, Submit,
+    ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView, MinionView, Presence,
+    Submit,
 };
 use saltern_wire::key::KeyState;
 use saltern_wire::target::TargetKind;
@@ -111,7 +113,11 @@ impl Act {
     }
 
     fn request(&self, fault: &Fault, duration_ms: u64) -> DrillRequest {
-        DrillRequest::Inject { drill: self.watcher.drill.clone(), fault: fault.clone(), duration_ms: duration_ms.max(1) }
+        DrillRequest::Inject {
+            drill: self.watcher.drill.clone(),
+            fault: fault.clone(),
+            duration_ms: duration_ms.max(1),
+        }
     }
 
     /// Takes masters away, if enough are left: what was to be back by now may not be.
@@ -120,13 +126,17 @@ impl Act {
         let all: BTreeSet<String> = away.iter().chain(masters).cloned().collect();
         if !self.floor.bears(&all) {
             let away: Vec<String> = away.into_iter().collect();
-            return Err(refused(format!("{} not back yet, and too few voters would be left", away.join(", "))));
+            return Err(refused(format!(
+                "{} not back yet, and too few voters would be left",
+                away.join(", ")
+            )));
         }
         self.gone.take(masters);
         Ok(())
     }
 
-    /// Masters whose processes are gone for a while: it is over when each answers again, in whichever life.
+    /// Masters whose processes are gone for a while: it is over when each answers again, in
+    /// whichever life.
     async fn take_away(&self, step: &Step, lasting: &mut JoinSet<()>) -> Result<(), ClientError> {
         self.take(&step.masters)?;
         let from_ms = self.watcher.now();
@@ -143,7 +153,9 @@ impl Act {
             let step = step.clone();
             lasting.spawn(async move {
                 tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
-                let to_ms = is_back(&watcher, &name, (step.kind == ActionKind::Crash).then_some(before)).await;
+                let to_ms =
+                    is_back(&watcher, &name, (step.kind == ActionKind::Crash).then_some(before))
+                        .await;
                 gone.give_back(std::slice::from_ref(&name));
                 let back = match to_ms {
                     Some(_) => format!("{name} is back"),
@@ -152,7 +164,9 @@ impl Act {
                 watcher.say(back).await;
                 let kind = step.kind.name().to_owned();
                 let masters = vec![name];
-                watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words: step.description }).await;
+                watcher
+                    .note(Note::Fault { from_ms, to_ms, kind, masters, words: step.description })
+                    .await;
             });
         }
         Ok(())
@@ -215,7 +229,9 @@ impl Act {
             let kind = "restart".to_owned();
             let masters = vec![name.clone()];
             let words = format!("{name} was restarted in order");
-            self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() }).await;
+            self.watcher
+                .note(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() })
+                .await;
             if to_ms.is_none() {
                 let message = format!(
                     "{name} did not come back within {} s: the others are left as they are",
@@ -226,7 +242,9 @@ impl Act {
             self.watcher.say(words).await;
             // The next one goes when this one is one of them again.
             if let Err(cause) = crate::well::wait(&self.watcher.clients, BACK_WITHIN, None).await {
-                return Err(refused(format!("after the restart of {name} the cluster is not well: {cause}")));
+                return Err(refused(format!(
+                    "after the restart of {name} the cluster is not well: {cause}"
+                )));
             }
         }
         Ok(())
@@ -236,9 +254,11 @@ impl Act {
         let request = TransferRequest { to: step.masters.first().cloned(), dry_run: false };
         let from_ms = self.watcher.now();
         let mut client = self.watcher.clients.any();
-        let answer =
-            within(ANSWER_WITHIN * 3, client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request))
-                .await?;
+        let answer = within(
+            ANSWER_WITHIN * 3,
+            client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request),
+        )
+        .await?;
         self.watcher.say(format!("{} leads", answer.value.to)).await;
         self.done(from_ms, step, vec![answer.value.to]).await;
         Ok(())
@@ -259,14 +279,15 @@ impl Act {
         self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
     }
 
-    /// Before a cluster-wide change, tells the reachable masters how to undo it, so that they can do so
-    /// if this program dies.
+    /// Before a cluster-wide change, tells the reachable masters how to undo it, so that they can
+    /// do so if this program dies.
     async fn owe(&self, undo: Undo) -> Result<(), ClientError> {
         self.owed.add(undo);
         let away = self.gone.now();
         let word = self.owed.word();
         // A master that is down learns it with the next lease renewal.
-        let there: Vec<String> = self.watcher.clients.names().into_iter().filter(|name| !away.contains(name)).collect();
+        let there: Vec<String> =
+            self.watcher.clients.names().into_iter().filter(|name| !away.contains(name)).collect();
         let told = there.iter().map(|name| self.watcher.clients.ask(name, &word));
         futures::future::try_join_all(told).await.map(drop)
     }
@@ -286,7 +307,11 @@ impl Act {
             let change = MemberChange::Drain;
             let master = master.clone();
             let request = MemberRequest { change, master, master_list: None, dry_run: false };
-            within(ANSWER_WITHIN * 3, client.post::<_, MemberAnswer>("/v1/cluster/members", &request)).await?;
+            within(
+                ANSWER_WITHIN * 3,
+                client.post::<_, MemberAnswer>("/v1/cluster/members", &request),
+            )
+            .await?;
         }
         tokio::time::sleep(lasts).await;
         for master in &step.masters {
@@ -305,7 +330,9 @@ impl Act {
         let held = async {
             loop {
                 let mut client = self.watcher.clients.any();
-                if let Ok(view) = within(ANSWER_WITHIN, client.get::<SecretsView>("/v1/cluster/secrets", "")).await
+                if let Ok(view) =
+                    within(ANSWER_WITHIN, client.get::<SecretsView>("/v1/cluster/secrets", ""))
+                        .await
                     && view.value.epoch >= wanted
                     && view.value.missing.is_empty()
                 {
@@ -315,27 +342,44 @@ impl Act {
             }
         };
         let late = || {
-            refused(format!("not every master holds the secret number {wanted} after {} s", SETTLE_WITHIN.as_secs()))
+            refused(format!(
+                "not every master holds the secret number {wanted} after {} s",
+                SETTLE_WITHIN.as_secs()
+            ))
         };
         let view = tokio::time::timeout(SETTLE_WITHIN, held).await.map_err(|_| late())?;
-        self.watcher.say(format!("the secret number {} is in force on {}", view.epoch, view.holders.join(", "))).await;
+        self.watcher
+            .say(format!(
+                "the secret number {} is in force on {}",
+                view.epoch,
+                view.holders.join(", ")
+            ))
+            .await;
         self.done(from_ms, step, view.holders).await;
         Ok(())
     }
 
     /// Rejects a key, watches every master for as long as `lasts`, and accepts it again.
     async fn revoke(&self, step: &Step, lasts: Duration) -> Result<(), ClientError> {
-        let Some(minion) = self.sacrifice.clone() else { return Err(refused("no minion is given up".into())) };
+        let Some(minion) = self.sacrifice.clone() else {
+            return Err(refused("no minion is given up".into()));
+        };
         let from_ms = self.watcher.now();
         let mut client = self.watcher.clients.any();
-        let keys = within(ANSWER_WITHIN * 3, client.get::<Vec<KeyView>>("/v1/keys", "")).await?.value;
-        let held = keys.into_iter().find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
-        let Some(key) = held else { return Err(refused(format!("the key of {minion} is not accepted"))) };
+        let keys =
+            within(ANSWER_WITHIN * 3, client.get::<Vec<KeyView>>("/v1/keys", "")).await?.value;
+        let held = keys
+            .into_iter()
+            .find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
+        let Some(key) = held else {
+            return Err(refused(format!("the key of {minion} is not accepted")));
+        };
         let undo = Undo::Accept { minion: key.minion, fingerprint: key.fingerprint };
         self.owe(undo.clone()).await?;
         let select = KeySelection::Fingerprint(key.fingerprint.to_string());
         let decision = KeyDecision { select, include_decided: true };
-        within(ANSWER_WITHIN * 3, client.post::<_, KeyChanges>("/v1/keys/reject", &decision)).await?;
+        within(ANSWER_WITHIN * 3, client.post::<_, KeyChanges>("/v1/keys/reject", &decision))
+            .await?;
         let at_ms = self.watcher.now();
         let watch = async {
             tokio::join!(self.watch_served(&minion), self.try_jobs(&minion));
@@ -348,8 +392,8 @@ impl Act {
         Ok(())
     }
 
-    /// Asks every master, over and over, whether it has a session with `minion`: one that knows of the rejection counts it among
-    /// its strays, one that does not shows it as connected.
+    /// Asks every master, over and over, whether it has a session with `minion`: one that knows of
+    /// the rejection counts it among its strays, one that does not shows it as connected.
     async fn watch_served(&self, minion: &str) {
         let path = format!("/v1/minions/{}", segment(minion));
         let each = self.masters.iter().map(|master| {
@@ -365,7 +409,11 @@ impl Act {
                         answer.value.presence == Presence::Connected
                             && answer.value.master.as_deref() == Some(master.as_str())
                     });
-                    if is_shown || view.is_ok_and(|view| view.unaccepted_minions.iter().any(|stray| stray.as_str() == minion)) {
+                    if is_shown
+                        || view.is_ok_and(|view| {
+                            view.unaccepted_minions.iter().any(|stray| stray.as_str() == minion)
+                        })
+                    {
                         let at_ms = self.watcher.now();
                         let master = master.clone();
                         let minion = minion.to_owned();
@@ -390,8 +438,8 @@ impl Act {
     }
 }
 
-/// Waits until a master answers again and has contact to a majority or not: it is there. `former` is the life that is over, if
-/// it was ended. Gives when.
+/// Waits until a master answers again and has contact to a majority or not: it is there. `former`
+/// is the life that is over, if it was ended. Gives when.
 async fn is_back(watcher: &Watcher, name: &str, former: Option<u64>) -> Option<u64> {
     let look = async {
         loop {
@@ -410,7 +458,8 @@ fn refused(message: String) -> ClientError {
     ClientError::Refused { failure: ApiError::new(ApiErrorCode::Conflict, message) }
 }
 
-/// Masters that the drill has taken away at the moment, each as often as it was: one that is cut off may crash meanwhile.
+/// Masters that the drill has taken away at the moment, each as often as it was: one that is cut
+/// off may crash meanwhile.
 #[derive(Clone, Default)]
 pub struct Gone(Arc<Mutex<Vec<String>>>);
 

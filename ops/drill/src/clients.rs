@@ -4,7 +4,7 @@ use saltern_client::server::{Server, Token};
 use saltern_client::tls::{self, Trust};
 use saltern_client::{Client, ClientError};
 use saltern_wire::api::drill::{DrillRequest, DrillView};
-use saltern_wire::api::{ClusterStatus, ApiError, ApiErrorCode};
+use saltern_wire::api::{ApiError, ApiErrorCode, ClusterStatus};
 use saltern_wire::io::Entropy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ pub struct Discovery {
 }
 
 impl Clients {
-    /// Asks every one of `servers` who it is, and looks for the other masters where the master list says they are, over https
-    /// with `token`. An error means that no server answers.
+    /// Asks every one of `servers` who it is, and looks for the other masters where the master list
+    /// says they are, over https with `token`. An error means that no server answers.
     pub async fn discover(
         servers: Vec<Server>,
         token: Option<Token>,
@@ -55,7 +55,9 @@ impl Clients {
                 Err(error) => tried.push((server.to_string(), error.to_string())),
             }
         }
-        let Some(status) = found else { return Err(ClientError::Unreachable { connected: false, tried }) };
+        let Some(status) = found else {
+            return Err(ClientError::Unreachable { connected: false, tried });
+        };
         if let Some(token) = token
             && let Ok(tls) = tls::client(&Trust::Fingerprint(status.ca_fingerprint))
         {
@@ -63,7 +65,11 @@ impl Clients {
             for member in &status.members {
                 if !clients.servers.contains_key(&member.name) {
                     let address = member.endpoints.api.clone();
-                    let server = Server::Https { address, tls: Arc::clone(&tls), token: Some(token.clone()) };
+                    let server = Server::Https {
+                        address,
+                        tls: Arc::clone(&tls),
+                        token: Some(token.clone()),
+                    };
                     if let Ok((name, _)) = clients.status_of(&server).await {
                         clients.servers.insert(name, server);
                     }
@@ -75,7 +81,8 @@ impl Clients {
 
     async fn status_of(&self, server: &Server) -> Result<(String, ClusterStatus), ClientError> {
         let mut client = self.client_of(vec![server.clone()]);
-        let answer = within(ANSWER_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await?;
+        let answer =
+            within(ANSWER_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await?;
         Ok((answer.master, answer.value))
     }
 
@@ -96,7 +103,11 @@ impl Clients {
     /// A client that begins with this one and goes on to the others by itself.
     pub fn client_from(&self, name: &str) -> Client {
         let own = self.servers.get(name).cloned();
-        let others = self.servers.iter().filter(|(other, _)| *other != name).map(|(_, server)| server.clone());
+        let others = self
+            .servers
+            .iter()
+            .filter(|(other, _)| *other != name)
+            .map(|(_, server)| server.clone());
         self.client_of(own.into_iter().chain(others).collect())
     }
 
@@ -108,17 +119,24 @@ impl Clients {
     /// Asks one master something of a drill.
     pub async fn ask(&self, name: &str, request: &DrillRequest) -> Result<DrillView, ClientError> {
         let mut client = self.client(name);
-        within(ANSWER_WITHIN, client.post::<_, DrillView>("/v1/drill", request)).await.map(|answer| answer.value)
+        within(ANSWER_WITHIN, client.post::<_, DrillView>("/v1/drill", request))
+            .await
+            .map(|answer| answer.value)
     }
 
     /// Asks one master how it is.
     pub async fn view(&self, name: &str) -> Result<DrillView, ClientError> {
         let mut client = self.client(name);
-        within(ANSWER_WITHIN, client.get::<DrillView>("/v1/drill", "")).await.map(|answer| answer.value)
+        within(ANSWER_WITHIN, client.get::<DrillView>("/v1/drill", ""))
+            .await
+            .map(|answer| answer.value)
     }
 
     /// Asks all masters the same, at once.
-    pub async fn ask_all(&self, request: &DrillRequest) -> Vec<(String, Result<DrillView, ClientError>)> {
+    pub async fn ask_all(
+        &self,
+        request: &DrillRequest,
+    ) -> Vec<(String, Result<DrillView, ClientError>)> {
         let asked = self.names().into_iter().map(|name| async move {
             let answer = self.ask(&name, request).await;
             (name, answer)
@@ -147,9 +165,13 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_not_answered_in_time_is_unknown() {
-        let late = within(Duration::from_millis(1), std::future::pending::<Result<(), ClientError>>()).await;
+        let late =
+            within(Duration::from_millis(1), std::future::pending::<Result<(), ClientError>>())
+                .await;
         let error = late.expect_err("no master answers");
         assert!(error.to_string().contains("no answer within 1 ms"), "{error}");
-        assert!(matches!(error, ClientError::Refused { failure } if failure.code == ApiErrorCode::Unknown));
+        assert!(
+            matches!(error, ClientError::Refused { failure } if failure.code == ApiErrorCode::Unknown)
+        );
     }
 }

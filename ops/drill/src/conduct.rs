@@ -5,8 +5,9 @@
 //!                                         └──────── guard: any reason ────────▲
 //! ```
 //!
-//! **Invariants.** One loop owns the notes and the guard. From the first lease on there is no way out but by the undo; if this
-//! process dies, the masters' leases run out and they revert and undo by themselves. An unacknowledged undo is reported.
+//! **Invariants.** One loop owns the notes and the guard. From the first lease on there is no way
+//! out but by the undo; if this process dies, the masters' leases run out and they revert and undo
+//! by themselves. An unacknowledged undo is reported.
 
 use crate::act::{Act, Gone};
 use crate::clients::Clients;
@@ -22,8 +23,8 @@ use saltern_client::ClientError;
 use saltern_wire::api::drill::DrillRequest;
 use saltern_wire::io::Clock;
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -92,7 +93,8 @@ impl Conduct {
     pub async fn begin(&self) -> Result<(), ClientError> {
         let drill = self.drill.clone();
         let title = self.scenario.title.clone();
-        let answers = self.clients.ask_all(&DrillRequest::Begin { drill, title, lease_ms: LEASE_MS }).await;
+        let answers =
+            self.clients.ask_all(&DrillRequest::Begin { drill, title, lease_ms: LEASE_MS }).await;
         for (_, answer) in answers {
             if let Err(error) = answer {
                 self.end().await;
@@ -107,7 +109,8 @@ impl Conduct {
         drop(self.clients.ask_all(&DrillRequest::End { drill: self.drill.clone() }).await);
     }
 
-    /// Runs it. [`Conduct::begin`] came before. `interrupted` is cancelled when the operator wants it to end.
+    /// Runs it. [`Conduct::begin`] came before. `interrupted` is cancelled when the operator wants
+    /// it to end.
     pub async fn run(&self, interrupted: CancellationToken, voice: &mut dyn Voice) -> Outcome {
         let (sender, mut heard) = mpsc::channel(NOTES_MAX);
         let watching = CancellationToken::new();
@@ -176,7 +179,8 @@ impl Conduct {
         while let Ok(note) = heard.try_recv() {
             ledger.take(note);
         }
-        let aborted = ledger.guard.reason().cloned().or(act.failed()).or(unacknowledged.map(Reason::Undo));
+        let aborted =
+            ledger.guard.reason().cloned().or(act.failed()).or(unacknowledged.map(Reason::Undo));
         Outcome { notes: ledger.notes, aborted }
     }
 
@@ -255,8 +259,13 @@ impl Conduct {
         let asked = async {
             while !left.is_empty() {
                 for name in left.clone() {
-                    // A master that lost its lease by a restart takes it up again with the next word, and reverts nothing.
-                    match self.clients.ask(&name, &DrillRequest::Revert { drill: self.drill.clone() }).await {
+                    // A master that lost its lease by a restart takes it up again with the next
+                    // word, and reverts nothing.
+                    match self
+                        .clients
+                        .ask(&name, &DrillRequest::Revert { drill: self.drill.clone() })
+                        .await
+                    {
                         Ok(view) if view.faults.is_empty() => drop(left.remove(&name)),
                         Ok(_) => cause = format!("{name} still suffers a fault"),
                         Err(error) => match self.clients.view(&name).await {
@@ -270,10 +279,14 @@ impl Conduct {
         };
         if tokio::time::timeout(UNDO_WITHIN, asked).await.is_err() {
             watcher
-                .say(format!("the undo is not acknowledged by {}", left.iter().cloned().collect::<Vec<_>>().join(", ")))
+                .say(format!(
+                    "the undo is not acknowledged by {}",
+                    left.iter().cloned().collect::<Vec<_>>().join(", ")
+                ))
                 .await;
         }
-        let mut failed: Vec<String> = left.into_iter().map(|name| format!("{name} ({cause})")).collect();
+        let mut failed: Vec<String> =
+            left.into_iter().map(|name| format!("{name} ({cause})")).collect();
         for due in owed.left() {
             match undo::perform(&due, &self.clients, UNDO_WITHIN).await {
                 Ok(()) => owed.settle(&due),
@@ -296,9 +309,13 @@ impl Ledger<'_> {
     fn take(&mut self, note: Note) {
         self.guard.handle_note(&note);
         match &note {
-            Note::Phase { at_ms, phase } => self.voice.say(*at_ms, &format!("— {} —", phase.name())),
+            Note::Phase { at_ms, phase } => {
+                self.voice.say(*at_ms, &format!("— {} —", phase.name()))
+            }
             Note::Said { at_ms, words } => self.voice.say(*at_ms, words),
-            Note::Unwell { at_ms, words } => self.voice.say(*at_ms, &format!("not well again: {words}")),
+            Note::Unwell { at_ms, words } => {
+                self.voice.say(*at_ms, &format!("not well again: {words}"))
+            }
             Note::Fault { .. }
             | Note::Write { .. }
             | Note::Read { .. }

@@ -1,6 +1,8 @@
-//! What a drill's watchers write down while it runs: everything that it is judged by, in order of time.
+//! What a drill's watchers write down while it runs: everything that it is judged by, in order of
+//! time.
 //!
-//! Times are milliseconds since the drill began, by the coordinator's own monotonic clock: no master's clock is believed.
+//! Times are milliseconds since the drill began, by the coordinator's own monotonic clock: no
+//! master's clock is believed.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

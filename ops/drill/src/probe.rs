@@ -1,7 +1,7 @@
 //! The watchers: each looks at one thing, over and over, and writes down what it sees.
 //!
-//! **Invariants.** No two canary writes have the same value. Every wait has a deadline, so that a silent master is a note and
-//! not a hole. A watcher ends when it is told to.
+//! **Invariants.** No two canary writes have the same value. Every wait has a deadline, so that a
+//! silent master is a note and not a hole. A watcher ends when it is told to.
 
 use crate::clients::{Clients, within};
 use crate::note::{End, JobKind, MemberSeen, Note};
@@ -9,7 +9,9 @@ use crate::scenario::Probes;
 use saltern_client::ClientError;
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::drill::{DrillRequest, DrillView};
-use saltern_wire::api::{ClusterStatus, ApiErrorCode, JobState, JobView, MinionList, Presence, Submit, Submitted};
+use saltern_wire::api::{
+    ApiErrorCode, ClusterStatus, JobState, JobView, MinionList, Presence, Submit, Submitted,
+};
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
@@ -22,7 +24,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// How long a canary operation is waited for. Longer than an election, so that a write that waits for one is answered.
+/// How long a canary operation is waited for. Longer than an election, so that a write that waits
+/// for one is answered.
 const OPERATION_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long a look at a master may take.
@@ -43,7 +46,8 @@ const JOB_WITHIN: Duration = Duration::from_secs(20);
 /// How long the last jobs are followed when the drill is over: until they were accepted or expired.
 const JOB_AFTER: Duration = Duration::from_secs(12);
 
-/// How long a canary's job may be accepted, in milliseconds: longer than an election and a minion's move.
+/// How long a canary's job may be accepted, in milliseconds: longer than an election and a minion's
+/// move.
 const JOB_TTL_MS: u64 = 10_000;
 
 /// What all watchers share.
@@ -101,13 +105,25 @@ impl Watcher {
 /// Starts all watchers.
 pub fn start(watcher: &Watcher, probes: &Probes, canaries: &[String], tasks: &mut JoinSet<()>) {
     for name in watcher.clients.names() {
-        tasks.spawn(write(watcher.clone(), name.clone(), Duration::from_millis(probes.write_every_ms)));
-        tasks.spawn(read(watcher.clone(), name.clone(), Duration::from_millis(probes.read_every_ms)));
+        tasks.spawn(write(
+            watcher.clone(),
+            name.clone(),
+            Duration::from_millis(probes.write_every_ms),
+        ));
+        tasks.spawn(read(
+            watcher.clone(),
+            name.clone(),
+            Duration::from_millis(probes.read_every_ms),
+        ));
         tasks.spawn(status(watcher.clone(), name.clone()));
         tasks.spawn(minions(watcher.clone(), name));
     }
     if !canaries.is_empty() {
-        tasks.spawn(ping(watcher.clone(), canaries.to_vec(), Duration::from_millis(probes.ping_every_ms)));
+        tasks.spawn(ping(
+            watcher.clone(),
+            canaries.to_vec(),
+            Duration::from_millis(probes.ping_every_ms),
+        ));
         tasks.spawn(mark(watcher.clone(), canaries.to_vec(), probes.clone()));
     }
 }
@@ -120,9 +136,9 @@ pub fn end_of(error: &ClientError) -> End {
         }
         ClientError::Forbidden { .. } => End::Refused(error.to_string()),
         // The request may have arrived all the same: the client knows only that no master answered.
-        ClientError::Refused { .. } | ClientError::Unreachable { .. } | ClientError::Malformed { .. } => {
-            End::Unknown(error.to_string())
-        }
+        ClientError::Refused { .. }
+        | ClientError::Unreachable { .. }
+        | ClientError::Malformed { .. } => End::Unknown(error.to_string()),
     }
 }
 
@@ -132,13 +148,16 @@ async fn write(watcher: Watcher, master: String, every: Duration) {
         let value = watcher.value.fetch_add(1, Ordering::Relaxed) + 1;
         let request = DrillRequest::Canary { drill: watcher.drill.clone(), value };
         let mut client = watcher.clients.client(&master);
-        let answer = within(OPERATION_WITHIN, client.post::<_, DrillView>("/v1/drill", &request)).await;
+        let answer =
+            within(OPERATION_WITHIN, client.post::<_, DrillView>("/v1/drill", &request)).await;
         let (end, entry) = match &answer {
             Ok(answer) => (End::Done, answer.value.committed.map(|revision| revision.0)),
             Err(error) => (end_of(error), None),
         };
         let ended_ms = watcher.now();
-        watcher.note(Note::Write { master: master.clone(), began_ms, ended_ms, value, end, entry }).await;
+        watcher
+            .note(Note::Write { master: master.clone(), began_ms, ended_ms, value, end, entry })
+            .await;
         if !watcher.next(began_ms, every).await {
             return;
         }
@@ -150,25 +169,38 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
     loop {
         let began_ms = watcher.now();
         let mut client = watcher.clients.client(&master);
-        let answer = within(OPERATION_WITHIN, client.get::<DrillView>("/v1/drill", "consistent=true")).await;
+        let answer =
+            within(OPERATION_WITHIN, client.get::<DrillView>("/v1/drill", "consistent=true")).await;
         let ended_ms = watcher.now();
         match answer {
             Ok(answer) => {
                 let view = answer.value;
                 let value = view.canary;
                 let end = End::Done;
-                watcher.note(Note::Read { master: master.clone(), began_ms, ended_ms, value, end }).await;
-                watcher.note(Note::Room { at_ms: ended_ms, master: master.clone(), percent: view.free_space_percent }).await;
+                watcher
+                    .note(Note::Read { master: master.clone(), began_ms, ended_ms, value, end })
+                    .await;
+                watcher
+                    .note(Note::Room {
+                        at_ms: ended_ms,
+                        master: master.clone(),
+                        percent: view.free_space_percent,
+                    })
+                    .await;
                 let newer = told.map_or(0, |told| told + 1);
                 for (entry, hash) in view.checks.into_iter().filter(|(entry, _)| *entry >= newer) {
                     told = Some(entry);
                     let hash = format!("{hash:016x}");
-                    watcher.note(Note::Hash { at_ms: ended_ms, master: master.clone(), entry, hash }).await;
+                    watcher
+                        .note(Note::Hash { at_ms: ended_ms, master: master.clone(), entry, hash })
+                        .await;
                 }
             }
             Err(error) => {
                 let end = end_of(&error);
-                watcher.note(Note::Read { master: master.clone(), began_ms, ended_ms, value: 0, end }).await;
+                watcher
+                    .note(Note::Read { master: master.clone(), began_ms, ended_ms, value: 0, end })
+                    .await;
             }
         }
         if !watcher.next(began_ms, every).await {
@@ -181,7 +213,8 @@ async fn status(watcher: Watcher, master: String) {
     loop {
         let began_ms = watcher.now();
         let mut client = watcher.clients.client(&master);
-        let answer = within(LOOK_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await;
+        let answer =
+            within(LOOK_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await;
         let at_ms = watcher.now();
         let note = match answer {
             Ok(answer) => status_note(at_ms, &master, &answer.value),
@@ -228,7 +261,8 @@ async fn minions(watcher: Watcher, master: String) {
             Ok(answer) => {
                 count = answer.value.minions.len();
                 let own = answer.value.minions.into_iter().filter(|minion| {
-                    minion.presence == Presence::Connected && minion.master.as_deref() == Some(master.as_str())
+                    minion.presence == Presence::Connected
+                        && minion.master.as_deref() == Some(master.as_str())
                 });
                 own.map(|minion| minion.id.to_string()).collect()
             }
@@ -253,8 +287,10 @@ async fn ping(watcher: Watcher, canaries: Vec<String>, every: Duration) {
     for turn in 0_usize.. {
         let began_ms = watcher.now();
         let master = masters[turn % masters.len()].clone();
-        let job =
-            Submit { ttl_ms: Some(JOB_TTL_MS), ..jobs::job(TargetKind::List, &canaries.join(","), "test.ping", &[]) };
+        let job = Submit {
+            ttl_ms: Some(JOB_TTL_MS),
+            ..jobs::job(TargetKind::List, &canaries.join(","), "test.ping", &[])
+        };
         under_way.spawn(follow(watcher.clone(), JobKind::Ping, master, job));
         if !watcher.next(began_ms, every).await {
             break;
@@ -272,9 +308,15 @@ async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
         let master = masters[turn % masters.len()].clone();
         let minion = &canaries[turn / masters.len() % canaries.len()];
         let pause = probes.mark_runs_ms as f64 / 1_000.0;
-        let script = format!("echo \"$SALTERN_JOB\" >> '{}' && sleep {pause}", notes_file(&watcher.drill, minion));
+        let script = format!(
+            "echo \"$SALTERN_JOB\" >> '{}' && sleep {pause}",
+            notes_file(&watcher.drill, minion)
+        );
         let arguments = [Value::String(script)];
-        let job = Submit { ttl_ms: Some(JOB_TTL_MS), ..jobs::job(TargetKind::List, minion, "cmd.run", &arguments) };
+        let job = Submit {
+            ttl_ms: Some(JOB_TTL_MS),
+            ..jobs::job(TargetKind::List, minion, "cmd.run", &arguments)
+        };
         under_way.spawn(follow(watcher.clone(), JobKind::Mark, master, job));
         if !watcher.next(began_ms, Duration::from_millis(probes.mark_every_ms)).await {
             break;
@@ -286,11 +328,14 @@ async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
 
 /// Where a canary notes down what it ran.
 pub fn notes_file(drill: &str, minion: &str) -> String {
-    let plain = |text: &str| text.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.', "_");
+    let plain = |text: &str| {
+        text.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.', "_")
+    };
     format!("/tmp/saltern-drill-{}-{}.notes", plain(drill), plain(minion))
 }
 
-/// Submits a job through one master, and follows it until all targets answered, through any master that knows it.
+/// Submits a job through one master, and follows it until all targets answered, through any master
+/// that knows it.
 pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit) {
     let began_ms = watcher.now();
     let mut client = watcher.clients.client(&master);
@@ -308,16 +353,20 @@ pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit
         Some(_) | None => None,
     };
     let jid = jid.map(|jid| jid.to_string());
-    watcher.note(Note::Job { kind, master, began_ms, acked_ms, jid, end, targeted, settled_ms }).await;
+    watcher
+        .note(Note::Job { kind, master, began_ms, acked_ms, jid, end, targeted, settled_ms })
+        .await;
 }
 
 /// Whether all targets answered in time.
 async fn settle(watcher: &Watcher, master: &str, jid: JobId) -> bool {
     let look = async {
         loop {
-            // A client a look: one that has seen newer revisions would wait for them at a master that is behind.
+            // A client a look: one that has seen newer revisions would wait for them at a master
+            // that is behind.
             let mut client = watcher.clients.client_from(master);
-            let view = within(LOOK_WITHIN, client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
+            let view =
+                within(LOOK_WITHIN, client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
             if let Ok(view) = view
                 && view.value.summary.state == JobState::Done
             {

@@ -1,4 +1,5 @@
-//! What became of every job, from two sides that do not know of each other: the masters' tables, and the canaries' own notes.
+//! What became of every job, from two sides that do not know of each other: the masters' tables,
+//! and the canaries' own notes.
 
 use crate::clients::{Clients, within};
 use crate::note::Note;
@@ -21,7 +22,12 @@ const NOTES_WITHIN: Duration = Duration::from_secs(40);
 const ATTEMPTS: u32 = 3;
 
 /// Reads what the masters hold of every acknowledged job, and what the canaries noted down.
-pub async fn read(clients: &Clients, drill: &str, notes: &[Note], canaries: &[String]) -> Vec<Note> {
+pub async fn read(
+    clients: &Clients,
+    drill: &str,
+    notes: &[Note],
+    canaries: &[String],
+) -> Vec<Note> {
     let jids: Vec<&String> = notes
         .iter()
         .filter_map(|note| {
@@ -39,7 +45,8 @@ pub async fn read(clients: &Clients, drill: &str, notes: &[Note], canaries: &[St
             told
         }
     });
-    let mut told: Vec<Note> = futures::future::join_all(by_master).await.into_iter().flatten().collect();
+    let mut told: Vec<Note> =
+        futures::future::join_all(by_master).await.into_iter().flatten().collect();
     for minion in canaries {
         told.push(ran(clients, drill, minion).await);
     }
@@ -50,18 +57,39 @@ pub async fn read(clients: &Clients, drill: &str, notes: &[Note], canaries: &[St
 async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
     for _ in 0..ATTEMPTS {
         let mut client = clients.client(master);
-        let answer = within(ANSWER_WITHIN, client.get::<JobView>(&format!("/v1/jobs/{jid}"), "consistent=true")).await;
+        let answer = within(
+            ANSWER_WITHIN,
+            client.get::<JobView>(&format!("/v1/jobs/{jid}"), "consistent=true"),
+        )
+        .await;
         let jid = jid.to_owned();
         let master = master.to_owned();
         match answer {
             Ok(answer) => {
                 let returned = answer.value.returns.keys().map(ToString::to_string).collect();
-                let missing =
-                    answer.value.missing.iter().map(|missing| (missing.minion.to_string(), missing.reason.clone()));
-                return Some(Note::Truth { jid, master, known: true, returned, missing: missing.collect() });
+                let missing = answer
+                    .value
+                    .missing
+                    .iter()
+                    .map(|missing| (missing.minion.to_string(), missing.reason.clone()));
+                return Some(Note::Truth {
+                    jid,
+                    master,
+                    known: true,
+                    returned,
+                    missing: missing.collect(),
+                });
             }
-            Err(ClientError::Refused { failure: ApiError { code: ApiErrorCode::NotFound, .. } }) => {
-                return Some(Note::Truth { jid, master, known: false, returned: Vec::new(), missing: Vec::new() });
+            Err(ClientError::Refused {
+                failure: ApiError { code: ApiErrorCode::NotFound, .. },
+            }) => {
+                return Some(Note::Truth {
+                    jid,
+                    master,
+                    known: false,
+                    returned: Vec::new(),
+                    missing: Vec::new(),
+                });
             }
             Err(_) => tokio::time::sleep(Duration::from_millis(300)).await,
         }
@@ -88,11 +116,17 @@ async fn ran(clients: &Clients, drill: &str, minion: &str) -> Note {
 
 async fn shell(client: &mut Client, minion: &str, script: String) -> Result<String, String> {
     let job = jobs::job(TargetKind::List, minion, "cmd.run", &[Value::String(script)]);
-    let submitted = within(ANSWER_WITHIN, jobs::submit(client, &job)).await.map_err(|error| error.to_string())?;
+    let submitted = within(ANSWER_WITHIN, jobs::submit(client, &job))
+        .await
+        .map_err(|error| error.to_string())?;
     let jid: JobId = submitted.jid;
-    let view = within(NOTES_WITHIN, jobs::wait(client, jid, NOTES_WITHIN)).await.map_err(|error| error.to_string())?;
+    let view = within(NOTES_WITHIN, jobs::wait(client, jid, NOTES_WITHIN))
+        .await
+        .map_err(|error| error.to_string())?;
     match view.returns.values().next() {
-        Some(returned) if returned.success => Ok(returned.value.as_str().unwrap_or_default().to_owned()),
+        Some(returned) if returned.success => {
+            Ok(returned.value.as_str().unwrap_or_default().to_owned())
+        }
         Some(returned) => Err(format!("it said {}", returned.value)),
         None => Err("it returned nothing".into()),
     }
@@ -114,7 +148,8 @@ mod tests {
     #[test]
     fn notes_are_counted() {
         let text = "      1 20261123180000000001\n      2 20261123180000000002\n\nnonsense\n";
-        let expect = [("20261123180000000001".to_owned(), 1), ("20261123180000000002".to_owned(), 2)];
+        let expect =
+            [("20261123180000000001".to_owned(), 1), ("20261123180000000002".to_owned(), 2)];
         assert_eq!(counted(text), BTreeMap::from(expect));
         assert!(counted("").is_empty());
     }

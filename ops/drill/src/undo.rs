@@ -1,4 +1,5 @@
-//! What a drill has to undo for the whole cluster: a key that it rejected, a master that it drained.
+//! What a drill has to undo for the whole cluster: a key that it rejected, a master that it
+//! drained.
 //!
 //! ```text
 //!   owe (every master knows it) ─▶ do it ─▶ perform ─▶ settle        and where this program ends in between, masters perform it
@@ -9,7 +10,7 @@
 use crate::clients::{ANSWER_WITHIN, Clients, within};
 use parking_lot::Mutex;
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::drill::{UndoList, DrillRequest, Undo};
+use saltern_wire::api::drill::{DrillRequest, Undo, UndoList};
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
 use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
@@ -66,7 +67,11 @@ impl Owed {
 }
 
 /// Undoes something, again and again for as long as `patience`.
-pub async fn perform(undo: &Undo, clients: &Clients, patience: Duration) -> Result<(), ClientError> {
+pub async fn perform(
+    undo: &Undo,
+    clients: &Clients,
+    patience: Duration,
+) -> Result<(), ClientError> {
     let mut last = None;
     let attempts = async {
         while let Err(error) = once(undo, clients).await {
@@ -77,7 +82,9 @@ pub async fn perform(undo: &Undo, clients: &Clients, patience: Duration) -> Resu
     let done = tokio::time::timeout(patience, attempts).await;
     done.map_err(|_| {
         let message = || format!("no answer within {} ms", patience.as_millis());
-        last.unwrap_or_else(|| ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message()) })
+        last.unwrap_or_else(|| ClientError::Refused {
+            failure: ApiError::new(ApiErrorCode::Unknown, message()),
+        })
     })
 }
 
@@ -91,14 +98,19 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
                 master_list: None,
                 dry_run: false,
             };
-            within(ANSWER_WITHIN, client.post::<_, MemberAnswer>("/v1/cluster/members", &request)).await.map(drop)
+            within(ANSWER_WITHIN, client.post::<_, MemberAnswer>("/v1/cluster/members", &request))
+                .await
+                .map(drop)
         }
         Undo::Accept { fingerprint, .. } => {
             let select = KeySelection::Fingerprint(fingerprint.to_string());
             let decision = KeyDecision { select, include_decided: true };
-            match within(ANSWER_WITHIN, client.post::<_, KeyChanges>("/v1/keys/accept", &decision)).await {
+            match within(ANSWER_WITHIN, client.post::<_, KeyChanges>("/v1/keys/accept", &decision))
+                .await
+            {
                 Ok(answer) if !answer.value.changed.is_empty() => Ok(()),
-                // Nothing changed: because it is accepted already, by an answer that got lost or by an operator?
+                // Nothing changed: because it is accepted already, by an answer that got lost or by
+                // an operator?
                 Ok(_) => require_accepted(&mut client, fingerprint, "nothing was accepted").await,
                 Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => {
                     require_accepted(&mut client, fingerprint, &failure.message).await
@@ -109,9 +121,16 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
     }
 }
 
-/// Whether a majority holds the key to be accepted; `cause` is what was said instead of accepting it.
-async fn require_accepted(client: &mut Client, fingerprint: &Fingerprint, cause: &str) -> Result<(), ClientError> {
-    let keys = within(ANSWER_WITHIN, client.get::<Vec<KeyView>>("/v1/keys", "consistent=true")).await?.value;
+/// Whether a majority holds the key to be accepted; `cause` is what was said instead of accepting
+/// it.
+async fn require_accepted(
+    client: &mut Client,
+    fingerprint: &Fingerprint,
+    cause: &str,
+) -> Result<(), ClientError> {
+    let keys = within(ANSWER_WITHIN, client.get::<Vec<KeyView>>("/v1/keys", "consistent=true"))
+        .await?
+        .value;
     if keys.iter().any(|key| key.fingerprint == *fingerprint && key.state == KeyState::Accepted) {
         return Ok(());
     }

@@ -1,15 +1,17 @@
-//! The namespaces of one run: a mount, a network and a process namespace that go away with it, however it ends.
+//! The namespaces of one run: a mount, a network and a process namespace that go away with it,
+//! however it ends.
 //!
 //! ```text
 //!   saltern-jepsen real ─ unshare ─▶ sh ─▶ saltern-jepsen real (again, inside) ─▶ hosts, disks, masters, minions
 //! ```
 //!
-//! **Invariants.** Nothing that a run mounts, links or starts is seen outside or stays behind: the first process of the process
-//! namespace ends with the run, and the kernel ends everything else with it. That first process is a shell and not the run
-//! itself, because process 1 has to reap orphans.
+//! **Invariants.** Nothing that a run mounts, links or starts is seen outside or stays behind: the
+//! first process of the process namespace ends with the run, and the kernel ends everything else
+//! with it. That first process is a shell and not the run itself, because process 1 has to reap
+//! orphans.
 //!
-//! **It refuses** to begin where the machine does not allow it: [`Absent`] says what is missing, and a run that could not be
-//! made is no run that passed.
+//! **It refuses** to begin where the machine does not allow it: [`Absent`] says what is missing,
+//! and a run that could not be made is no run that passed.
 
 use std::process::{Command, ExitStatus, Stdio};
 
@@ -17,16 +19,24 @@ use std::process::{Command, ExitStatus, Stdio};
 const MARK: &str = "SALTERN_REAL_NAMESPACE";
 
 /// What makes the namespaces.
-const UNSHARE: [&str; 8] =
-    ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private"];
+const UNSHARE: [&str; 8] = [
+    "--mount",
+    "--net",
+    "--pid",
+    "--fork",
+    "--kill-child",
+    "--mount-proc",
+    "--propagation",
+    "private",
+];
 
 /// What this machine lacks for a run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Absent(pub String);
 
-/// Runs this program again, with the same arguments, in namespaces of its own, and gives how it ended. `None` if it is in them
-/// already.
+/// Runs this program again, with the same arguments, in namespaces of its own, and gives how it
+/// ended. `None` if it is in them already.
 pub fn enter() -> Result<Option<ExitStatus>, Absent> {
     if std::env::var_os(MARK).is_some() {
         return Ok(None);
@@ -41,12 +51,17 @@ pub fn enter() -> Result<Option<ExitStatus>, Absent> {
         let said = String::from_utf8_lossy(&tried.stderr);
         let said = said.lines().next().unwrap_or("no reason was given").trim().to_owned();
         return Err(Absent(format!(
-            "namespaces, bridges or nftables cannot be made here ({said}); it takes root and `ops/setup --lab`"
+            "namespaces, bridges or nftables cannot be made here ({said}); \
+             it takes root and `ops/setup --lab`"
         )));
     }
     let program = std::env::current_exe().map_err(absent)?;
     let mut command = Command::new("unshare");
-    command.args(UNSHARE).args(["sh", "-c", "\"$0\" \"$@\"; exit $?"]).arg(program).args(std::env::args_os().skip(1));
+    command
+        .args(UNSHARE)
+        .args(["sh", "-c", "\"$0\" \"$@\"; exit $?"])
+        .arg(program)
+        .args(std::env::args_os().skip(1));
     with_tools(&mut command).env(MARK, "1").status().map(Some).map_err(absent)
 }
 

@@ -4,7 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::ops::Sub;
 
-/// The longest time between two neighbours among `moments`, which are sorted; `None` for fewer than two.
+/// The longest time between two neighbours among `moments`, which are sorted; `None` for fewer than
+/// two.
 pub fn longest_gap<T: Copy + Ord + Sub<Output = T>>(moments: &[T]) -> Option<T> {
     moments.windows(2).map(|pair| pair[1] - pair[0]).max()
 }
@@ -38,12 +39,19 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// Of these values; nothing of none. Percentiles are values that occurred: the smallest with enough at or below it.
+    /// Of these values; nothing of none. Percentiles are values that occurred: the smallest with
+    /// enough at or below it.
     pub fn of(values: &[u64]) -> Option<Self> {
         let mut values = values.to_vec();
         values.sort_unstable();
         let count = values.len();
         let at = |percent: usize| values[(count * percent).div_ceil(100).max(1) - 1];
-        (count > 0).then(|| Self { count, p50: at(50), p90: at(90), p99: at(99), max: values[count - 1] })
+        (count > 0).then(|| Self {
+            count,
+            p50: at(50),
+            p90: at(90),
+            p99: at(99),
+            max: values[count - 1],
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! Watches a cluster through a fault: how long no write is acknowledged, and when minions work through another master.
+//! Watches a cluster through a fault: how long no write is acknowledged, and when minions work
+//! through another master.
 
 use crate::fleet::bring_up::Cluster;
 use crate::measure::longest_gap;
@@ -74,7 +75,8 @@ impl WriteProbe {
     }
 }
 
-/// A writer that goes from survivor to survivor, and on each survivor a watcher of who is attached to it.
+/// A writer that goes from survivor to survivor, and on each survivor a watcher of who is attached
+/// to it.
 pub struct FailoverProbe {
     over: Arc<AtomicBool>,
     writes: WriteProbe,
@@ -103,14 +105,23 @@ impl FailoverProbe {
         for number in survivors {
             let here = cluster.fleet.masters[*number].name.clone();
             let struck = (0..cluster.fleet.masters.len()).find(|other| !survivors.contains(other));
-            let struck = struck.map(|other| cluster.fleet.masters[other].name.clone()).unwrap_or_default();
+            let struck =
+                struck.map(|other| cluster.fleet.masters[other].name.clone()).unwrap_or_default();
             let client = cluster.client(*number);
-            moves.spawn(see_moves(client, here, struck, orphaned.clone(), clock.clone(), Arc::clone(&over)));
+            moves.spawn(see_moves(
+                client,
+                here,
+                struck,
+                orphaned.clone(),
+                clock.clone(),
+                Arc::clone(&over),
+            ));
         }
         Self { over, writes, moves }
     }
 
-    /// Goes on until one survivor has seen every watched minion, or the survivors together have, at most `within`.
+    /// Goes on until one survivor has seen every watched minion, or the survivors together have, at
+    /// most `within`.
     pub async fn until_all_seen(mut self, within: Duration) -> Seen {
         let mut moves = BTreeMap::new();
         let all = async {
@@ -118,7 +129,8 @@ impl FailoverProbe {
                 merge(&mut moves, seen);
             }
         };
-        // The watchers end by themselves once every minion was seen somewhere; the shared flag ends the rest.
+        // The watchers end by themselves once every minion was seen somewhere; the shared flag ends
+        // the rest.
         let _ = tokio::time::timeout(within, all).await;
         let mut seen = self.end().await;
         merge(&mut seen.moves, moves);
@@ -144,7 +156,8 @@ fn merge(into: &mut BTreeMap<MinionId, Duration>, seen: BTreeMap<MinionId, Durat
     }
 }
 
-/// Looks who is attached to the master that is asked; gives when each orphaned minion was first seen there.
+/// Looks who is attached to the master that is asked; gives when each orphaned minion was first
+/// seen there.
 async fn see_moves(
     mut client: Client,
     here: String,
@@ -180,13 +193,23 @@ async fn see_moves(
 pub async fn leader_of(cluster: &Cluster) -> anyhow::Result<usize> {
     let status: Answer<ClusterStatus> = cluster.client(0).get("/v1/cluster/status", "").await?;
     let leader = status.value.leader.context("the cluster has no leader")?;
-    cluster.fleet.masters.iter().position(|master| master.name == leader).context("the leader is one of ours")
+    cluster
+        .fleet
+        .masters
+        .iter()
+        .position(|master| master.name == leader)
+        .context("the leader is one of ours")
 }
 
 /// The minions that are attached to one master, as another sees it.
-pub async fn attached_to(cluster: &Cluster, asked: usize, master: usize) -> anyhow::Result<BTreeSet<MinionId>> {
+pub async fn attached_to(
+    cluster: &Cluster,
+    asked: usize,
+    master: usize,
+) -> anyhow::Result<BTreeSet<MinionId>> {
     let list: Answer<MinionList> = cluster.client(asked).get("/v1/minions", "").await?;
     let wanted = cluster.fleet.masters[master].name.as_str();
-    let there = list.value.minions.into_iter().filter(|minion| minion.master.as_deref() == Some(wanted));
+    let there =
+        list.value.minions.into_iter().filter(|minion| minion.master.as_deref() == Some(wanted));
     Ok(there.map(|minion| minion.id).collect())
 }

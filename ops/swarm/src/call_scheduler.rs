@@ -1,10 +1,11 @@
 //! Holds calls back, so that all minions of a worker receive a job before they run it.
 //!
-//! On machines of their own all minions hear of a job at the same moment. Here they share a few threads: the first ones would have run
-//! it and returned it, and each return would delay its delivery to the last ones. So the calls of a burst wait until it is over.
+//! On machines of their own all minions hear of a job at the same moment. Here they share a few
+//! threads: the first ones would have run it and returned it, and each return would delay its
+//! delivery to the last ones. So the calls of a burst wait until it is over.
 //!
-//! **Invariants.** The first call after a pause waits for nothing, nor does a minion that is called again: jobs that follow each other
-//! are no burst. No call waits longer than [`PATIENCE`].
+//! **Invariants.** The first call after a pause waits for nothing, nor does a minion that is called
+//! again: jobs that follow each other are no burst. No call waits longer than [`PATIENCE`].
 
 use std::collections::HashSet;
 use std::time::Duration;

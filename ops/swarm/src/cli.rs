@@ -67,13 +67,15 @@ struct SwarmArgs {
     /// Tells of each minion that begins or ceases to work
     #[arg(long)]
     events: bool,
-    /// Run state.*, cp.* and pillar.*, each minion with DIR/ID as its /. Commands and packages act on this machine
+    /// Run state.*, cp.* and pillar.*, each minion with DIR/ID as its /. Commands and packages act
+    /// on this machine
     #[arg(long, value_name = "DIR")]
     roots: Option<PathBuf>,
     /// A unix socket for orders
     #[arg(long)]
     control: Option<PathBuf>,
-    /// A minion's configuration file, whose settings all of them have; without one there are only these flags
+    /// A minion's configuration file, whose settings all of them have; without one there are only
+    /// these flags
     #[arg(short, long)]
     config: Option<PathBuf>,
     /// Masters, comma separated, HOST or HOST:PORT
@@ -99,12 +101,17 @@ impl SwarmArgs {
             data_dir: Some(self.data_dir.display().to_string()),
             ..MinionKeys::default()
         };
-        // Neither the default file nor the environment is read: they belong to the host's own minion.
+        // Neither the default file nor the environment is read: they belong to the host's own
+        // minion.
         let file = self.config.clone().unwrap_or_else(|| "/dev/null".into());
         let config = load(Flags { config: Some(file), keys }, std::iter::empty(), &self.prefix)?;
         ensure!(!config.masters.is_empty(), StartError::NoMaster);
         ensure!(config.ca_fingerprint.is_some(), StartError::NoPin);
-        ensure!((0.05..=3600.0).contains(&self.every), "--every {}: give 0.05 to 3600 seconds", self.every);
+        ensure!(
+            (0.05..=3600.0).contains(&self.every),
+            "--every {}: give 0.05 to 3600 seconds",
+            self.every
+        );
         let limit = raise_descriptor_limit()?;
         let workers = self.workers.unwrap_or_else(|| workers_needed(self.count, limit));
         let plan = Plan {
@@ -123,7 +130,8 @@ impl SwarmArgs {
     }
 }
 
-/// A worker of which one minion's loop has panicked would count a minion that is none: it ends, and the swarm with it.
+/// A worker of which one minion's loop has panicked would count a minion that is none: it ends, and
+/// the swarm with it.
 fn die_of_panics() {
     let say = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -145,8 +153,8 @@ pub fn main() -> ExitCode {
 /// Runs the swarm, or one worker of it.
 fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
     let level = &arguments.log_level;
-    let filter =
-        EnvFilter::try_new(level).with_context(|| format!("--log-level {level:?} is no level and no filter"))?;
+    let filter = EnvFilter::try_new(level)
+        .with_context(|| format!("--log-level {level:?} is no level and no filter"))?;
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
@@ -169,7 +177,12 @@ fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
         None => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let words: Vec<_> = std::env::args_os().skip(1).collect();
-            let result = runtime.block_on(supervisor::run(plan, "/proc/self/exe".as_ref(), &words, arguments.control));
+            let result = runtime.block_on(supervisor::run(
+                plan,
+                "/proc/self/exe".as_ref(),
+                &words,
+                arguments.control,
+            ));
             // Standard input may never end.
             runtime.shutdown_background();
             result?;
@@ -184,8 +197,10 @@ mod tests {
 
     #[test]
     fn a_wrong_flag_is_named_with_its_range() {
-        let line =
-            format!("swarm --count 1 --data-dir /nowhere --master m1 --ca-fingerprint {} --every 0", "ab".repeat(32));
+        let line = format!(
+            "swarm --count 1 --data-dir /nowhere --master m1 --ca-fingerprint {} --every 0",
+            "ab".repeat(32)
+        );
         let error = SwarmArgs::parse_from(line.split(' ')).plan().map(drop).expect_err("no pause");
         assert_eq!(error.to_string(), "--every 0: give 0.05 to 3600 seconds");
     }

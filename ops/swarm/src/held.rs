@@ -1,27 +1,30 @@
-//! What a swarm does to one of its minions from outside: freezes it, cuts its connections, and lets it wait its turn.
+//! What a swarm does to one of its minions from outside: freezes it, cuts its connections, and lets
+//! it wait its turn.
 //!
-//! A frozen minion is not polled: its sessions stay open, nothing is read, said or noticed, as with a process that
-//! was stopped. A cut ends every link of a minion at both ends, as a fault of the network does; the minion decides by itself
-//! what then.
+//! A frozen minion is not polled: its sessions stay open, nothing is read, said or noticed, as with
+//! a process that was stopped. A cut ends every link of a minion at both ends, as a fault of the
+//! network does; the minion decides by itself what then.
 //!
-//! The minions of a fleet have a processor each to connect with; those of a worker share one or two. All of them at once would each
-//! be so slow that their masters give them up, and would try again, for ever. So [`TURNS`] of a worker's minions connect at one
-//! time, and the others wait in line, which no master is blamed for.
+//! The minions of a fleet have a processor each to connect with; those of a worker share one or
+//! two. All of them at once would each be so slow that their masters give them up, and would try
+//! again, for ever. So [`TURNS`] of a worker's minions connect at one time, and the others wait in
+//! line, which no master is blamed for.
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saltern_wire::io::{
-    Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport, TransportError,
+    Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport,
+    TransportError,
 };
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-/// Minions of one worker that connect at one time: enough for a latency of a third of a second, and done within a second by a slow
-/// processor.
+/// Minions of one worker that connect at one time: enough for a latency of a third of a second, and
+/// done within a second by a slow processor.
 const TURNS: usize = 64;
 
 /// How long a turn lasts at most: its minion may be stood still in the middle of it, or its master.
@@ -30,7 +33,8 @@ const TURN_MAX: Duration = Duration::from_secs(10);
 /// How long a minion may wait in line: thousands of others take their time.
 pub const LINE_MAX: Duration = Duration::from_secs(120);
 
-/// Messages that belong to connecting: the master's part of the handshake, and what it thinks of the key.
+/// Messages that belong to connecting: the master's part of the handshake, and what it thinks of
+/// the key.
 const FIRST_WORDS: u8 = 2;
 
 /// What is done to one minion.
@@ -78,7 +82,11 @@ pub struct Dials {
 
 impl Default for Dials {
     fn default() -> Self {
-        Self { tried: AtomicU64::new(0), failed: AtomicU64::new(0), call_scheduler: Arc::new(Semaphore::new(TURNS)) }
+        Self {
+            tried: AtomicU64::new(0),
+            failed: AtomicU64::new(0),
+            call_scheduler: Arc::new(Semaphore::new(TURNS)),
+        }
     }
 }
 
@@ -147,7 +155,10 @@ impl Cut {
         if self.held.wait_for(|held| held.cuts != cuts).await.is_err() {
             std::future::pending::<()>().await;
         }
-        TransportError::Closed { peer: "a master".into(), cause: "the swarm was told to cut it".into() }
+        TransportError::Closed {
+            peer: "a master".into(),
+            cause: "the swarm was told to cut it".into(),
+        }
     }
 }
 
@@ -170,7 +181,8 @@ impl CutReceiver {
     }
 
     fn note_message(&mut self) {
-        self.turn = self.turn.take().filter(|(_, left)| *left > 1).map(|(turn, left)| (turn, left - 1));
+        self.turn =
+            self.turn.take().filter(|(_, left)| *left > 1).map(|(turn, left)| (turn, left - 1));
     }
 }
 
@@ -178,7 +190,8 @@ impl CutReceiver {
 impl LinkReceiver for CutReceiver {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
         let message = if self.turn.is_some() {
-            let message = tokio::time::timeout(TURN_MAX, self.next()).await.unwrap_or_else(|_| Err(silent()));
+            let message =
+                tokio::time::timeout(TURN_MAX, self.next()).await.unwrap_or_else(|_| Err(silent()));
             message.inspect_err(|_| self.dials.fail())
         } else {
             self.next().await
@@ -222,7 +235,12 @@ impl Transport for CutTransport {
         let link = self.inner.dial(address).await.inspect_err(|_| self.dials.fail())?;
         Ok(Link {
             sender: Box::new(CutSender { inner: link.sender, cut: cut.clone() }),
-            receiver: Box::new(CutReceiver { inner: link.receiver, cut, turn, dials: Arc::clone(&self.dials) }),
+            receiver: Box::new(CutReceiver {
+                inner: link.receiver,
+                cut,
+                turn,
+                dials: Arc::clone(&self.dials),
+            }),
             peer: link.peer,
         })
     }
@@ -236,7 +254,8 @@ impl Transport for CutTransport {
         address: &Address,
         capability: Capability,
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
-        // Takes no turn: this completes an attach that had one, and queueing again would keep its master waiting.
+        // Takes no turn: this completes an attach that had one, and queueing again would keep its
+        // master waiting.
         let cut = self.cut();
         let inner = self.inner.subscribe(address, capability).await?;
         Ok(Box::new(CutReceiver { inner, cut, turn: None, dials: Arc::clone(&self.dials) }))
@@ -286,8 +305,15 @@ mod tests {
             links.push(transport.dial(&address).await.expect("its turn"));
         }
         let one_more = transport.dial(&address);
-        assert!(tokio::time::timeout(Duration::from_millis(20), one_more).await.is_err(), "no turn is over");
-        assert_eq!(dials.tried.load(Relaxed), TURNS as u64, "a minion that gave up in line has tried nothing");
+        assert!(
+            tokio::time::timeout(Duration::from_millis(20), one_more).await.is_err(),
+            "no turn is over"
+        );
+        assert_eq!(
+            dials.tried.load(Relaxed),
+            TURNS as u64,
+            "a minion that gave up in line has tried nothing"
+        );
         let mut master = listener.accept().await.expect("the first");
         for _ in 0..FIRST_WORDS {
             master.sender.send(Bytes::from_static(b"word")).await.expect("it leaves");

@@ -1,4 +1,5 @@
-//! A swarm: as many minions as a fleet has, in a few processes on one machine, to size masters by and to break them with.
+//! A swarm: as many minions as a fleet has, in a few processes on one machine, to size masters by
+//! and to break them with.
 //!
 //! ```text
 //!   saltern-swarm                  orders (stdin, --control) ──▶ supervisor ──▶ figures, events, answers (stdout)
@@ -10,18 +11,20 @@
 //!                                    Agent (saltern_minion::agent), the one that production runs
 //! ```
 //!
-//! Everything is real but four things: functions run inside the worker and are harmless ([`work`]); the small files of a
-//! worker's minions stand in one log that is synced for all who wait at one time ([`pool`]), as one disk does for one host;
-//! and because in a real fleet they have processors of their own, a signature that one minion of a worker has found genuine is
-//! not checked again by its neighbours ([`saltern_wire::testing::memo`]), and none begins with a call while others still hear of it
-//! ([`call_scheduler`]).
+//! Everything is real but four things: functions run inside the worker and are harmless ([`work`]);
+//! the small files of a worker's minions stand in one log that is synced for all who wait at one
+//! time ([`pool`]), as one disk does for one host; and because in a real fleet they have processors
+//! of their own, a signature that one minion of a worker has found genuine is not checked again by
+//! its neighbours ([`saltern_wire::testing::memo`]), and none begins with a call while others still
+//! hear of it ([`call_scheduler`]).
 //!
-//! **Invariants.** A minion of a swarm keeps key, journal and outbox over restarts of the swarm; a second swarm in the same
-//! directory is refused. A worker that ends by itself ends the swarm with an error: figures never describe half of it.
+//! **Invariants.** A minion of a swarm keeps key, journal and outbox over restarts of the swarm; a
+//! second swarm in the same directory is refused. A worker that ends by itself ends the swarm with
+//! an error: figures never describe half of it.
 //!
-//! **Caveats.** All minions come from one address, so masters have to allow one address that many connections
-//! (`connections_per_address_max`). Workers take processor time from masters on the same machine: figures of both together are a
-//! lower bound of what masters do alone.
+//! **Caveats.** All minions come from one address, so masters have to allow one address that many
+//! connections (`connections_per_address_max`). Workers take processor time from masters on the
+//! same machine: figures of both together are a lower bound of what masters do alone.
 
 pub mod call_scheduler;
 pub mod cli;
@@ -41,14 +44,15 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Most minions of one swarm: more has not been tried, and one address has no more ports for one master.
+/// Most minions of one swarm: more has not been tried, and one address has no more ports for one
+/// master.
 pub const MINIONS_MAX: usize = 20_000;
 
 /// Most workers. Each has a few threads; more processes than this only wait for each other.
 pub const WORKERS_MAX: usize = 64;
 
-/// File descriptors of one minion: a session and a subscription with its master and the same with the next one while it moves
-/// or has a second one that waits.
+/// File descriptors of one minion: a session and a subscription with its master and the same with
+/// the next one while it moves or has a second one that waits.
 pub const DESCRIPTORS_PER_MINION: u64 = 4;
 
 /// File descriptors of a worker besides its minions'.
@@ -82,7 +86,8 @@ pub struct Plan {
 pub enum PlanError {
     /// That many cannot be.
     #[error(
-        "--count {0}: a swarm has 1 to {MINIONS_MAX} minions; start a second one with a directory and a prefix of its own"
+        "--count {0}: a swarm has 1 to {MINIONS_MAX} minions; \
+         start a second one with a directory and a prefix of its own"
     )]
     Count(usize),
     /// The number of workers is out of range.
@@ -90,8 +95,9 @@ pub enum PlanError {
     Workers(usize),
     /// The processes may not open that many files.
     #[error(
-        "{count} minions in {workers} workers need {needed} file descriptors each, and a process may have {limit}: give \
-         --workers {enough}, or raise the limit (`ulimit -Hn`, LimitNOFILE=) to {needed}"
+        "{count} minions in {workers} workers need {needed} file descriptors each, \
+         and a process may have {limit}: give --workers {enough}, \
+         or raise the limit (`ulimit -Hn`, LimitNOFILE=) to {needed}"
     )]
     Descriptors {
         /// Minions.
@@ -178,7 +184,10 @@ mod tests {
     #[test]
     fn too_few_descriptors_are_refused_with_what_helps() {
         let error = plan(6000, 1).check(20_000).expect_err("too few").to_string();
-        assert!(error.contains("need 24200 file descriptors each") && error.contains("--workers 2"), "{error}");
+        assert!(
+            error.contains("need 24200 file descriptors each") && error.contains("--workers 2"),
+            "{error}"
+        );
         let enough = workers_needed(6000, 20_000);
         assert_eq!((enough, plan(6000, enough).check(20_000)), (2, Ok(())));
         assert!(matches!(plan(6000, enough - 1).check(20_000), Err(PlanError::Descriptors { .. })));

@@ -96,7 +96,8 @@ impl Members {
         found.map(|(number, _)| number).take(count).collect()
     }
 
-    /// Starts those that are away, `per_second` of them, and tells how many. Fails with the first that does not start.
+    /// Starts those that are away, `per_second` of them, and tells how many. Fails with the first
+    /// that does not start.
     pub async fn start(&mut self, per_second: usize) -> Result<usize, StartError> {
         let away = self.numbers(usize::MAX, |member| member.agent.is_none());
         let lot = (per_second / 20).max(1);
@@ -161,7 +162,8 @@ impl Members {
 
     /// Stands the first `count` still that run and do not stand still yet.
     pub fn freeze(&self, count: usize) -> usize {
-        let numbers = self.numbers(count, |member| member.agent.is_some() && !member.hold.borrow().frozen);
+        let numbers =
+            self.numbers(count, |member| member.agent.is_some() && !member.hold.borrow().frozen);
         for number in &numbers {
             self.shared.status_table.tell_frozen(*number, true);
             self.members[*number].hold.send_modify(|held| held.frozen = true);
@@ -190,17 +192,27 @@ fn start(
     held: watch::Receiver<Held>,
 ) -> Result<AgentHandle, StartError> {
     // How long connecting itself may take is for the transport to say.
-    let config = Config { data_dir: id.as_str().into(), id, dial_timeout: LINE_MAX, ..shared.config.clone() };
+    let config = Config {
+        data_dir: id.as_str().into(),
+        id,
+        dial_timeout: LINE_MAX,
+        ..shared.config.clone()
+    };
     let disk: Arc<dyn Disk> = shared.io.disk.clone();
     let outbox = Directory::at(disk.clone(), &config.data_dir).outbox();
     let tally = shared.tally.clone();
     let call_scheduler = shared.call_scheduler.clone();
     let (started, relay) = watch::channel(None);
-    let rooted = shared.roots.as_ref().map(|roots| Rooted { root: roots.join(config.id.as_str()), relay });
-    let executor = Harmless::new(disk, outbox, shared.facts.clone(), tally, call_scheduler, number, rooted);
-    let transport = CutTransport::new(shared.io.transport.clone(), held.clone(), shared.dials.clone());
+    let rooted =
+        shared.roots.as_ref().map(|roots| Rooted { root: roots.join(config.id.as_str()), relay });
+    let executor =
+        Harmless::new(disk, outbox, shared.facts.clone(), tally, call_scheduler, number, rooted);
+    let transport =
+        CutTransport::new(shared.io.transport.clone(), held.clone(), shared.dials.clone());
     let io = Io { transport: Arc::new(transport), ..shared.io.clone() };
-    let agent = Agent::start_inside(config, io, Arc::new(executor), |agent| polled_while_free(agent, held).boxed())?;
+    let agent = Agent::start_inside(config, io, Arc::new(executor), |agent| {
+        polled_while_free(agent, held).boxed()
+    })?;
     started.send_replace(Some(agent.relay()));
     shared.followers.spawn(follow(shared.status_table.clone(), number, agent.watch()));
     Ok(agent)

@@ -82,7 +82,9 @@ pub enum Order {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OrderError {
     /// There is no such order.
-    #[error("{0:?} is no order: stop, start, restart, cut, freeze, thaw, mark, job, figures or quit")]
+    #[error(
+        "{0:?} is no order: stop, start, restart, cut, freeze, thaw, mark, job, figures or quit"
+    )]
     Unknown(String),
     /// That is not how many.
     #[error("{0:?} is not how many: give a number, a share such as 30%, or all")]
@@ -141,7 +143,12 @@ impl Order {
             Self::Restart(count) => Self::Restart(part(count)),
             Self::Cut(count) => Self::Cut(part(count)),
             Self::Freeze(count) => Self::Freeze(part(count)),
-            Self::Start | Self::Thaw | Self::Mark(_) | Self::Job(_) | Self::Figures | Self::Quit => self.clone(),
+            Self::Start
+            | Self::Thaw
+            | Self::Mark(_)
+            | Self::Job(_)
+            | Self::Figures
+            | Self::Quit => self.clone(),
         }
     }
 }
@@ -167,7 +174,12 @@ fn how_many(text: Option<&str>) -> Result<HowMany, OrderError> {
     let Some(text) = text.filter(|text| *text != "all") else { return Ok(HowMany::All) };
     let wrong = || OrderError::HowMany(text.into());
     match text.strip_suffix('%') {
-        Some(percent) => percent.parse().ok().filter(|percent| *percent <= 100).map(HowMany::Percent).ok_or_else(wrong),
+        Some(percent) => percent
+            .parse()
+            .ok()
+            .filter(|percent| *percent <= 100)
+            .map(HowMany::Percent)
+            .ok_or_else(wrong),
         None => text.parse().map(HowMany::Count).map_err(|_| wrong()),
     }
 }
@@ -211,10 +223,11 @@ mod tests {
             (HowMany::Count(99), 10, 10),
             (HowMany::Percent(50), 9, 4),
         ] {
-            let shares = (0..3).map(|number| match Order::Freeze(how_many).share(number, 3, minions) {
-                Order::Freeze(HowMany::Count(count)) => count,
-                other => panic!("{other}"),
-            });
+            let shares =
+                (0..3).map(|number| match Order::Freeze(how_many).share(number, 3, minions) {
+                    Order::Freeze(HowMany::Count(count)) => count,
+                    other => panic!("{other}"),
+                });
             assert_eq!(shares.sum::<usize>(), expect, "{how_many} of {minions}");
         }
     }

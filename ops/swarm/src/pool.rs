@@ -1,14 +1,16 @@
-//! The disk of many minions in one process: their small files in one log, synced for all who wait at one time.
+//! The disk of many minions in one process: their small files in one log, synced for all who wait
+//! at one time.
 //!
 //! ```text
 //!   record = magic "SP" · length u32 · first 8 bytes of BLAKE3(body) · body
 //!   body   = kind u8 (1 put, 2 append, 3 remove) · length of the path u16 · path · bytes
 //! ```
 //!
-//! **Invariants.** A change is reported as done after the log that holds it was synced. A change made during
-//! a sync joins the next one, so N minions that write at one time pay for two syncs and not for N. What a crash tore at the
-//! end was never reported and is cut off; damage anywhere else is an error, because a swarm's directory holds nothing that
-//! cannot be made anew. After a failed write the file's content is unknown: the whole is written anew before anything else.
+//! **Invariants.** A change is reported as done after the log that holds it was synced. A change
+//! made during a sync joins the next one, so N minions that write at one time pay for two syncs and
+//! not for N. What a crash tore at the end was never reported and is cut off; damage anywhere else
+//! is an error, because a swarm's directory holds nothing that cannot be made anew. After a failed
+//! write the file's content is unknown: the whole is written anew before anything else.
 //!
 //! **It refuses** large files: everything stands in memory as well.
 
@@ -22,14 +24,15 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// The log is written anew when it is so many times as long as what it holds, and longer than [`LOG_BYTES_SPARED`].
+/// The log is written anew when it is so many times as long as what it holds, and longer than
+/// [`LOG_BYTES_SPARED`].
 const LOG_TIMES_MAX: u64 = 4;
 
 /// A log below this is never worth writing anew.
 const LOG_BYTES_SPARED: u64 = 16 * 1024 * 1024;
 
-/// Contents from this length on are kept once if the file that was written before has the same: all minions keep the same
-/// master list.
+/// Contents from this length on are kept once if the file that was written before has the same: all
+/// minions keep the same master list.
 const SHARED_BYTES_MIN: usize = 512;
 
 const MAGIC: [u8; 2] = *b"SP";
@@ -89,13 +92,17 @@ enum Batch {
 }
 
 impl Pool {
-    /// Opens the log at `path`, made if need be, and reads it. Fails if another process has it open.
+    /// Opens the log at `path`, made if need be, and reads it. Fails if another process has it
+    /// open.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self> {
         let path = path.into();
         let at = |error: Error| Error::new(error.kind(), format!("{}: {error}", path.display()));
         let mut log = open_for_append(&path).map_err(at)?;
         flock(&log, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
-            Error::other(format!("{}: another swarm works on this directory; give this one its own", path.display()))
+            Error::other(format!(
+                "{}: another swarm works on this directory; give this one its own",
+                path.display()
+            ))
         })?;
         let mut bytes = Vec::new();
         log.read_to_end(&mut bytes).map_err(at)?;
@@ -115,7 +122,8 @@ impl Pool {
         if good < bytes.len() {
             if has_record(&bytes[good + 1..]) {
                 let text = format!(
-                    "{}: damaged at byte {good}; move the directory away and let the swarm enrol anew",
+                    "{}: damaged at byte {good}; move the directory away and let the swarm enrol \
+                     anew",
                     path.display()
                 );
                 return Err(Error::new(ErrorKind::InvalidData, text));
@@ -132,10 +140,12 @@ impl Pool {
         self.state.lock().syncs
     }
 
-    /// Makes one change and returns when it is on disk. The other tasks of this thread go on elsewhere meanwhile.
+    /// Makes one change and returns when it is on disk. The other tasks of this thread go on
+    /// elsewhere meanwhile.
     fn change(&self, kind: u8, path: &Path, bytes: &[u8]) -> Result<()> {
-        let multi = tokio::runtime::Handle::try_current()
-            .is_ok_and(|runtime| runtime.runtime_flavor() == tokio::runtime::RuntimeFlavor::MultiThread);
+        let multi = tokio::runtime::Handle::try_current().is_ok_and(|runtime| {
+            runtime.runtime_flavor() == tokio::runtime::RuntimeFlavor::MultiThread
+        });
         let commit = || self.commit(kind, path, bytes);
         if multi { tokio::task::block_in_place(commit) } else { commit() }
     }
@@ -148,7 +158,9 @@ impl Pool {
         let outcome = state.next.clone();
         loop {
             if let Some(outcome) = outcome.get() {
-                return outcome.clone().map_err(|cause| Error::other(format!("{}: {cause}", self.path.display())));
+                return outcome
+                    .clone()
+                    .map_err(|cause| Error::other(format!("{}: {cause}", self.path.display())));
             }
             if state.syncing {
                 self.synced.wait(&mut state);
@@ -161,7 +173,8 @@ impl Pool {
     /// Writes and syncs what waits, on behalf of all who wait for it.
     fn sync<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         let outcome = std::mem::take(&mut state.next);
-        let is_long = state.log_bytes > LOG_BYTES_SPARED.max(state.live_bytes.saturating_mul(LOG_TIMES_MAX));
+        let is_long =
+            state.log_bytes > LOG_BYTES_SPARED.max(state.live_bytes.saturating_mul(LOG_TIMES_MAX));
         let waiting = std::mem::take(&mut state.waiting);
         let log = state.log.take();
         let (batch, log) = match log {
@@ -256,7 +269,9 @@ impl State {
 
     /// Records that make everything that is there.
     fn whole(&self) -> Vec<u8> {
-        let put = |(path, contents): (&PathBuf, &Contents)| record(PUT, path, contents.bytes()).unwrap_or_default();
+        let put = |(path, contents): (&PathBuf, &Contents)| {
+            record(PUT, path, contents.bytes()).unwrap_or_default()
+        };
         self.files.iter().flat_map(put).collect()
     }
 
@@ -327,7 +342,8 @@ impl Disk for Pool {
     fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>> {
         match self.state.lock().files.get(path) {
             Some(contents) if contents.bytes().len() as u64 > bytes_max => {
-                let text = format!("{}: longer than the {bytes_max} bytes that fit here", path.display());
+                let text =
+                    format!("{}: longer than the {bytes_max} bytes that fit here", path.display());
                 Err(Error::new(ErrorKind::FileTooLarge, text))
             }
             found => Ok(found.map(|contents| contents.bytes().to_vec())),
@@ -409,7 +425,11 @@ mod tests {
         for cut in usize::try_from(whole).expect("small")..bytes.len() {
             std::fs::write(&log, &bytes[..cut]).expect("cut");
             let pool = Pool::open(&log).expect("opens");
-            assert_eq!((there(&pool, "a").is_some(), there(&pool, "b")), (true, None), "cut at {cut}");
+            assert_eq!(
+                (there(&pool, "a").is_some(), there(&pool, "b")),
+                (true, None),
+                "cut at {cut}"
+            );
             pool.append(Path::new("b"), b"again").expect("written");
             drop(pool);
             let pool = Pool::open(&log).expect("opens");
@@ -450,7 +470,9 @@ mod tests {
         let mut writers = tokio::task::JoinSet::new();
         for number in 0..200 {
             let pool = pool.clone();
-            writers.spawn(async move { pool.append(Path::new(&format!("web-{number}/journal")), b"entry") });
+            writers.spawn(async move {
+                pool.append(Path::new(&format!("web-{number}/journal")), b"entry")
+            });
         }
         while let Some(written) = writers.join_next().await {
             written.expect("no panic").expect("written");

@@ -39,7 +39,8 @@ struct Rows {
 pub struct StatusTable {
     rows: Mutex<Rows>,
     clock: Arc<dyn Clock>,
-    /// Where changes are sent, if events were asked for. What waits there is bounded by what changes.
+    /// Where changes are sent, if events were asked for. What waits there is bounded by what
+    /// changes.
     events: Option<UnboundedSender<Line>>,
 }
 
@@ -86,7 +87,8 @@ impl StatusTable {
         rows.attempts += attempts.checked_sub(row.attempts).unwrap_or(attempts);
         row.attempts = attempts;
         let accepted = matches!(row.standing, Some(KeyStatus::Accepted { .. }));
-        row.ready = accepted && row.attached.is_some() && status.is_some_and(|status| status.subscribed);
+        row.ready =
+            accepted && row.attached.is_some() && status.is_some_and(|status| status.subscribed);
         let now = row.ready.then(|| row.attached.clone()).flatten();
         if before == now {
             return;
@@ -129,9 +131,12 @@ impl StatusTable {
             }
             match row.standing {
                 Some(KeyStatus::Pending) => figures.pending += 1,
-                Some(KeyStatus::Rejected | KeyStatus::Denied | KeyStatus::Cloned | KeyStatus::Deleted) => {
-                    figures.refused += 1
-                }
+                Some(
+                    KeyStatus::Rejected
+                    | KeyStatus::Denied
+                    | KeyStatus::Cloned
+                    | KeyStatus::Deleted,
+                ) => figures.refused += 1,
                 Some(KeyStatus::Accepted { .. }) | None => {}
             }
         }
@@ -140,7 +145,11 @@ impl StatusTable {
 }
 
 /// Keeps the row of one agent up to date until the agent has ended.
-pub async fn follow(status_table: Arc<StatusTable>, number: usize, mut status: watch::Receiver<Status>) {
+pub async fn follow(
+    status_table: Arc<StatusTable>,
+    number: usize,
+    mut status: watch::Receiver<Status>,
+) {
     loop {
         let now = status.borrow_and_update().clone();
         status_table.note(number, Some(&now));
@@ -163,8 +172,11 @@ mod tests {
     use tokio::sync::mpsc;
 
     fn status(master: Option<&str>, subscribed: bool) -> Status {
-        let attached =
-            |name: &str| Attached { master: MasterId(1), name: name.into(), address: Address::new("m", 4506) };
+        let attached = |name: &str| Attached {
+            master: MasterId(1),
+            name: name.into(),
+            address: Address::new("m", 4506),
+        };
         Status {
             fingerprint: Identity::from_seed([1; 32]).public_key().fingerprint(),
             attached: master.map(attached),
@@ -223,8 +235,16 @@ mod tests {
             masters.push((event.minion, event.master));
         }
         assert_eq!(figures.attempts, 2, "one each");
-        let expect =
-            [("web-1", Some("a")), ("web-2", Some("a")), ("web-1", Some("b")), ("web-1", None), ("web-2", None)];
-        assert_eq!(masters, expect.map(|(minion, master)| (minion.to_owned(), master.map(str::to_owned))));
+        let expect = [
+            ("web-1", Some("a")),
+            ("web-2", Some("a")),
+            ("web-1", Some("b")),
+            ("web-1", None),
+            ("web-2", None),
+        ];
+        assert_eq!(
+            masters,
+            expect.map(|(minion, master)| (minion.to_owned(), master.map(str::to_owned)))
+        );
     }
 }

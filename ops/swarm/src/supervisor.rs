@@ -5,8 +5,8 @@
 //!   every worker's stdout ──▶ events as they are · figures and answers added up ──▶ stdout
 //! ```
 //!
-//! **Invariants.** An order has its answer once every worker has answered. A worker that ends by itself ends the swarm with an
-//! error. Workers end with their parent, however it ends.
+//! **Invariants.** An order has its answer once every worker has answered. A worker that ends by
+//! itself ends the swarm with an error. Workers end with their parent, however it ends.
 
 use crate::Plan;
 use crate::orders::Order;
@@ -23,7 +23,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
-/// How long workers may take to end before they are killed: as long as their minions have, and a little more.
+/// How long workers may take to end before they are killed: as long as their minions have, and a
+/// little more.
 const FAREWELL: Duration = Duration::from_secs(12);
 
 /// Lines that wait to be read here. Workers wait when it is full.
@@ -91,8 +92,8 @@ struct Supervisor {
     pending: Option<Pending>,
 }
 
-/// Runs a swarm until it is told to quit, standard input not counting when it is closed. Each worker is `program` with
-/// `arguments` and its number.
+/// Runs a swarm until it is told to quit, standard input not counting when it is closed. Each
+/// worker is `program` with `arguments` and its number.
 pub async fn run(
     plan: Plan,
     program: &Path,
@@ -111,7 +112,8 @@ pub async fn run(
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(failed)?;
         let pipes = child.stdin.take().zip(child.stdout.take());
-        let (stdin, stdout) = pipes.ok_or_else(|| failed(std::io::Error::other("it has no pipes")))?;
+        let (stdin, stdout) =
+            pipes.ok_or_else(|| failed(std::io::Error::other("it has no pipes")))?;
         workers.push(stdin);
         tasks.spawn(listen(number, child, stdout, tell.clone()));
     }
@@ -128,7 +130,8 @@ pub async fn run(
     }
     let figures = vec![Figures::default(); plan.workers];
     let mut ticks = tokio::time::interval(plan.every);
-    let mut supervisor = Supervisor { plan, workers, figures, waiting: VecDeque::new(), pending: None };
+    let mut supervisor =
+        Supervisor { plan, workers, figures, waiting: VecDeque::new(), pending: None };
     loop {
         let quits = tokio::select! {
             biased;
@@ -176,8 +179,12 @@ impl Supervisor {
 
     async fn handle_heard(&mut self, heard: Heard) -> Result<(), CrewError> {
         match heard {
-            Heard::Ended(number, Ok(status)) => Err(CrewError::Ended { number: number + 1, status }),
-            Heard::Ended(number, Err(source)) => Err(CrewError::Worker { number: number + 1, source }),
+            Heard::Ended(number, Ok(status)) => {
+                Err(CrewError::Ended { number: number + 1, status })
+            }
+            Heard::Ended(number, Err(source)) => {
+                Err(CrewError::Worker { number: number + 1, source })
+            }
             Heard::Line(number, Line::Figures(figures)) => {
                 self.figures[number] = *figures;
                 Ok(())
@@ -248,7 +255,9 @@ async fn listen(number: usize, mut child: Child, stdout: ChildStdout, tell: mpsc
                     return;
                 }
             }
-            Err(error) => tracing::error!(number, %error, "a worker printed a line that cannot be parsed"),
+            Err(error) => {
+                tracing::error!(number, %error, "a worker printed a line that cannot be parsed")
+            }
         }
     }
     // The supervisor may have ended.

@@ -1,9 +1,9 @@
 //! What the minions of a swarm do: harmless functions, inside the worker, counted.
 //!
-//! **Invariants.** Nothing that thousands of minions would do to the one host under them is done: whatever is neither pure
-//! nor `test.*` nor carried out by the agent itself is answered with a failure that says so, but for states with `--roots`.
-//! A journalled job that began twice
-//! on one minion is counted, for as far back as [`STARTS_MAX`] reaches.
+//! **Invariants.** Nothing that thousands of minions would do to the one host under them is done:
+//! whatever is neither pure nor `test.*` nor carried out by the agent itself is answered with a
+//! failure that says so, but for states with `--roots`. A journalled job that began twice on one
+//! minion is counted, for as far back as [`STARTS_MAX`] reaches.
 
 use crate::call_scheduler::CallScheduler;
 use crate::orders::MARK_LETTERS_MAX;
@@ -22,8 +22,8 @@ use saltern_wire::{JobId, Map};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_util::task::TaskTracker;
 
@@ -71,7 +71,8 @@ impl Tally {
 
     fn note_call(&self, call: &Invocation, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
-        let marked = call.arguments.first().and_then(|text| text.as_str()?.strip_prefix(MARK_PREFIX));
+        let marked =
+            call.arguments.first().and_then(|text| text.as_str()?.strip_prefix(MARK_PREFIX));
         let Some(name) = marked.filter(|name| name.len() <= MARK_LETTERS_MAX) else { return };
         let mut starts = self.starts.lock();
         if starts.marks.len() >= MARKS_MAX && !starts.marks.contains_key(name) {
@@ -128,7 +129,8 @@ pub struct Harmless {
 }
 
 impl Harmless {
-    /// For the minion `minion`, whose outcomes go to the directory `outbox` on `disk` and whose host has `facts`.
+    /// For the minion `minion`, whose outcomes go to the directory `outbox` on `disk` and whose
+    /// host has `facts`.
     pub fn new(
         disk: Arc<dyn Disk>,
         outbox: PathBuf,
@@ -152,7 +154,8 @@ impl Harmless {
 }
 
 fn is_harmless(function: &str) -> bool {
-    function.starts_with("test.") || catalog::find(function).is_none_or(|entry| entry.has(Flag::Pure))
+    function.starts_with("test.")
+        || catalog::find(function).is_none_or(|entry| entry.has(Flag::Pure))
 }
 
 impl Executor for Harmless {
@@ -188,10 +191,13 @@ impl Executor for Harmless {
         }
         tally.note_end(jid);
         self.tally.failed.fetch_add(1, Relaxed);
-        let text =
-            format!("a minion of a swarm does not run {}: it runs test.* and what changes nothing", work.function);
+        let text = format!(
+            "a minion of a swarm does not run {}: it runs test.* and what changes nothing",
+            work.function
+        );
         let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
-        outbox::write(self.disk.as_ref(), &self.outbox, work.jid, &outcome).map_err(|error| error.source)?;
+        outbox::write(self.disk.as_ref(), &self.outbox, work.jid, &outcome)
+            .map_err(|error| error.source)?;
         // An agent that is gone finds the outcome in the outbox.
         let _ = ended.send(work.jid);
         Ok(())
@@ -219,9 +225,13 @@ mod tests {
 
     #[test]
     fn commands_are_not_run_thousands_of_times_on_one_host() {
-        for (function, expect) in
-            [("test.ping", true), ("test.sleep", true), ("grains.items", true), ("no.such", true), ("cmd.run", false)]
-        {
+        for (function, expect) in [
+            ("test.ping", true),
+            ("test.sleep", true),
+            ("grains.items", true),
+            ("no.such", true),
+            ("cmd.run", false),
+        ] {
             assert_eq!(is_harmless(function), expect, "{function}");
         }
     }

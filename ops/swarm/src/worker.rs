@@ -1,7 +1,7 @@
 //! One worker process of a swarm: orders on standard input, lines of JSON on standard output.
 //!
-//! **Invariants.** Orders are carried out one after the other, each answered with one line. The end of standard input is the
-//! end of the worker: a swarm whose parent died leaves nothing behind.
+//! **Invariants.** Orders are carried out one after the other, each answered with one line. The end
+//! of standard input is the end of the worker: a swarm whose parent died leaves nothing behind.
 
 use crate::Plan;
 use crate::members::{Members, Shared};
@@ -13,9 +13,9 @@ use saltern_minion::agent::StartError;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
-use saltern_wire::testing::memo;
 use saltern_wire::id::IdError;
 use saltern_wire::io::{Clock, Io};
+use saltern_wire::testing::memo;
 use saltern_wire::testing::swarm::{Done, Figures, Line};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,7 +27,8 @@ use tokio_util::task::TaskTracker;
 /// How long agents may take to end at the end.
 const FAREWELL: Duration = Duration::from_secs(10);
 
-/// Signatures that the minions of a worker check once for all of them: those of the jobs of some minutes.
+/// Signatures that the minions of a worker check once for all of them: those of the jobs of some
+/// minutes.
 const SIGNATURES_MAX: usize = 100_000;
 
 /// Why a worker does not work. One line each.
@@ -84,7 +85,8 @@ fn processor_us() -> Option<u64> {
 /// Runs worker `number` of `plan` until it is told to quit.
 pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     memo::turn_on(SIGNATURES_MAX);
-    let ids = plan.minions_of(number).map(|minion| MinionId::new(format!("{}-{minion}", plan.prefix)));
+    let ids =
+        plan.minions_of(number).map(|minion| MinionId::new(format!("{}-{minion}", plan.prefix)));
     let ids = ids.collect::<Result<Vec<MinionId>, _>>()?;
     let dir = plan.dir_of(number);
     std::fs::create_dir_all(&dir)?;
@@ -98,9 +100,15 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     };
     let (lines, written) = mpsc::unbounded_channel();
     let names = ids.iter().map(ToString::to_string);
-    let status_table = Arc::new(StatusTable::new(names, clock.clone(), plan.events.then(|| lines.clone())));
+    let status_table =
+        Arc::new(StatusTable::new(names, clock.clone(), plan.events.then(|| lines.clone())));
     let shared = Shared::new(&plan, io, status_table.clone());
-    let sources = Arc::new(Sources { status_table, tally: shared.tally.clone(), dials: shared.dials.clone(), pool });
+    let sources = Arc::new(Sources {
+        status_table,
+        tally: shared.tally.clone(),
+        dials: shared.dials.clone(),
+        pool,
+    });
     let tasks = TaskTracker::new();
     tasks.spawn(write(written));
     tasks.spawn(tell_figures(plan.every, sources.clone(), lines.clone()));
@@ -130,7 +138,8 @@ async fn obey(
                 continue;
             }
         };
-        let mut done = Done { order: order.to_string(), at_us: clock.wall_unix_micros(), ..Done::default() };
+        let mut done =
+            Done { order: order.to_string(), at_us: clock.wall_unix_micros(), ..Done::default() };
         match &order {
             Order::Stop(count) => done.minions = members.stop(number_of(*count)).await,
             Order::Start => done.minions = members.start(usize::MAX).await?,

@@ -12,8 +12,9 @@ const TYPO_DISTANCE_MAX: usize = 3;
 /// for the keys that they match. The first matching row is used.
 const SALT_KEYS: &[(&str, &str)] = &[
     (
-        "master_type master_alive_interval master_shuffle random_master master_failback* master_tries retry_dns* recon_* \
-         random_*_delay acceptance_wait_time* auth_tries auth_timeout auth_safemode rejected_retry return_retry_*",
+        "master_type master_alive_interval master_shuffle random_master master_failback* \
+         master_tries retry_dns* recon_* random_*_delay acceptance_wait_time* auth_tries \
+         auth_timeout auth_safemode rejected_retry return_retry_*",
         "remove it: minions choose a master, fail over and try again by themselves",
     ),
     ("master_port", "write the port behind the host in `master`, as HOST:PORT"),
@@ -29,8 +30,14 @@ const SALT_KEYS: &[(&str, &str)] = &[
     ),
     ("ping_interval", "minions have `ping_interval_ms`"),
     ("process_count_max", "minions have `jobs_running_max`"),
-    ("autosign_grains_dir autosign_file", "use `saltern enrolment autosign` or `saltern enrolment token`"),
-    ("pillar_cache* gpg_cache*", "remove it: masters keep a pillar until something changes that it has read"),
+    (
+        "autosign_grains_dir autosign_file",
+        "use `saltern enrolment autosign` or `saltern enrolment token`",
+    ),
+    (
+        "pillar_cache* gpg_cache*",
+        "remove it: masters keep a pillar until something changes that it has read",
+    ),
     (
         "decrypt_pillar* gpg_decrypt_must_succeed",
         "masters have `renderer: jinja|yaml|gpg`, and decrypting always has to succeed",
@@ -42,16 +49,23 @@ const SALT_KEYS: &[(&str, &str)] = &[
         "remove it: the cluster keeps jobs and returns",
     ),
     ("cluster_* syndic_* order_masters", "masters form a cluster by `saltern-master join`"),
-    ("include default_include", "remove it: the files of the `.d` directory beside this one are read"),
-    ("file_* fileserver_* gitfs_* git_pillar_*", "files.md lists the keys for directories and remotes"),
+    (
+        "include default_include",
+        "remove it: the files of the `.d` directory beside this one are read",
+    ),
+    (
+        "file_* fileserver_* gitfs_* git_pillar_*",
+        "files.md lists the keys for directories and remotes",
+    ),
     (
         "pillar* ext_pillar* saltenv environment state_* startup_states top_file* renderer jinja_* \
          schedule beacons reactor* engines nodegroups",
         "remove it: this version has no schedules or reactors; states.md lists the keys for states",
     ),
     (
-        "transport ipv6 ipc_* tcp_* zmq_* hash_type worker_threads multiprocessing verify_env minion_id_caching grains_cache* \
-         mine_enabled minion_data_cache presence_events gather_job_timeout",
+        "transport ipv6 ipc_* tcp_* zmq_* hash_type worker_threads multiprocessing verify_env \
+         minion_id_caching grains_cache* mine_enabled minion_data_cache presence_events \
+         gather_job_timeout",
         "remove it: Saltern needs no such setting",
     ),
 ];

@@ -31,11 +31,19 @@ fn receiver() -> MessageReceiver<ToMaster> {
     let [ca, master, minion] = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]));
     let cluster = saltern_wire::ClusterId::from_bytes([5; 16]);
     let public_key = master.public_key();
-    let certificate =
-        Certificate { cluster, master: saltern_wire::MasterId(1), name: "m1".into(), public_key, generation: 1 };
-    let expectation = Expectation { ca: ca.public_key().fingerprint(), cluster: None, generation_min: 0 };
-    let mut responder = Responder::new(master, Signed::new(&certificate, &ca), ca.public_key(), &Fixed);
-    let mut initiator = Initiator::new(minion, MinionId::new("web-1").expect("valid"), expectation, &Fixed);
+    let certificate = Certificate {
+        cluster,
+        master: saltern_wire::MasterId(1),
+        name: "m1".into(),
+        public_key,
+        generation: 1,
+    };
+    let expectation =
+        Expectation { ca: ca.public_key().fingerprint(), cluster: None, generation_min: 0 };
+    let mut responder =
+        Responder::new(master, Signed::new(&certificate, &ca), ca.public_key(), &Fixed);
+    let mut initiator =
+        Initiator::new(minion, MinionId::new("web-1").expect("valid"), expectation, &Fixed);
     let answer = responder.handle_hello(&initiator.hello().expect("hello")).expect("answer");
     let (proof, _) = initiator.handle_answer(&answer).expect("proof");
     let established = responder.handle_proof(&proof).expect("a session");
@@ -44,7 +52,10 @@ fn receiver() -> MessageReceiver<ToMaster> {
 
 /// Chunks as the target reads them: each begins with its length.
 fn chunks(parts: &[&[u8]]) -> Vec<u8> {
-    parts.iter().flat_map(|part| [&[u8::try_from(part.len()).expect("short")], *part].concat()).collect()
+    parts
+        .iter()
+        .flat_map(|part| [&[u8::try_from(part.len()).expect("short")], *part].concat())
+        .collect()
 }
 
 #[test]

@@ -4,13 +4,15 @@
 //!   message → encode → chunks of at most 8 KiB → (flag 1 · chunk) → Noise → link
 //! ```
 //!
-//! The flag is 1 while more chunks of the same message follow and 0 on its last; it lies inside the encryption.
+//! The flag is 1 while more chunks of the same message follow and 0 on its last; it lies inside the
+//! encryption.
 //!
-//! Chunks are small so that both ends can follow the progress of a long message on a slow link. Each chunk is authenticated,
-//! so only the peer itself can show progress.
+//! Chunks are small so that both ends can follow the progress of a long message on a slow link.
+//! Each chunk is authenticated, so only the peer itself can show progress.
 //!
-//! **Invariants.** A joined message never exceeds `SESSION_MESSAGE_BYTES_MAX`. An error of a half is final for the session,
-//! with one exception: [`SessionError::Large`] on sending, after which nothing was sent and the session goes on.
+//! **Invariants.** A joined message never exceeds `SESSION_MESSAGE_BYTES_MAX`. An error of a half
+//! is final for the session, with one exception: [`SessionError::Large`] on sending, after which
+//! nothing was sent and the session goes on.
 
 use bytes::{Bytes, BytesMut};
 use saltern_wire::cast;
@@ -28,7 +30,8 @@ pub enum SessionError {
     /// The link failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The master is busy and gave a slot. Not a failure: the minion is served if it comes back at that time.
+    /// The master is busy and gave a slot. Not a failure: the minion is served if it comes back at
+    /// that time.
     #[error("{peer} has a queue: to come again in {} ms", slot.wait_ms)]
     Slot {
         /// The other end's address.
@@ -95,7 +98,8 @@ pub enum Received<T> {
     Progress,
 }
 
-/// Plain bytes of a message in one chunk: half a second at 128 kbit/s. A receiver accepts any size that Noise allows.
+/// Plain bytes of a message in one chunk: half a second at 128 kbit/s. A receiver accepts any size
+/// that Noise allows.
 pub const CHUNK_BYTES: usize = 8 * 1024;
 
 /// The flag of a message's last chunk.
@@ -118,19 +122,30 @@ impl<T: Encoded> MessageSender<T> {
         Self { link, cipher, peer, torn: false, of: PhantomData }
     }
 
-    /// Sends one message, waiting for room. Not cancel safe: a send that is dropped before it is done ends the session.
+    /// Sends one message, waiting for room. Not cancel safe: a send that is dropped before it is
+    /// done ends the session.
     pub async fn send(&mut self, message: &T) -> Result<(), SessionError> {
         self.send_chunks(message, None).await
     }
 
-    /// Sends one message like [`Self::send`], however long that takes, provided that it keeps moving.
+    /// Sends one message like [`Self::send`], however long that takes, provided that it keeps
+    /// moving.
     ///
-    /// Fails with [`TransportError::TimedOut`] if there is no room for the next chunk within `stall_timeout`.
-    pub async fn send_unless_stalled(&mut self, message: &T, stall_timeout: Duration) -> Result<(), SessionError> {
+    /// Fails with [`TransportError::TimedOut`] if there is no room for the next chunk within
+    /// `stall_timeout`.
+    pub async fn send_unless_stalled(
+        &mut self,
+        message: &T,
+        stall_timeout: Duration,
+    ) -> Result<(), SessionError> {
         self.send_chunks(message, Some(stall_timeout)).await
     }
 
-    async fn send_chunks(&mut self, message: &T, stall_timeout: Option<Duration>) -> Result<(), SessionError> {
+    async fn send_chunks(
+        &mut self,
+        message: &T,
+        stall_timeout: Option<Duration>,
+    ) -> Result<(), SessionError> {
         if self.torn {
             return Err(SessionError::Torn { peer: self.peer.clone() });
         }
@@ -148,7 +163,8 @@ impl<T: Encoded> MessageSender<T> {
             plaintext.push(if chunks.peek().is_some() { MORE } else { LAST });
             plaintext.extend_from_slice(chunk);
             let sealed = self.cipher.encrypt(&plaintext);
-            let sealed = sealed.map_err(|source| SessionError::Cipher { peer: self.peer.clone(), source })?;
+            let sealed = sealed
+                .map_err(|source| SessionError::Cipher { peer: self.peer.clone(), source })?;
             let sending = self.link.send(Bytes::from(sealed));
             match stall_timeout {
                 Some(timeout) => in_time(&self.peer, timeout, async { Ok(sending.await?) }).await?,
@@ -188,14 +204,17 @@ impl<T: Encoded> MessageReceiver<T> {
         }
     }
 
-    /// Returns the next message, or reports that a long one has advanced. Cancel safe. An error is final.
+    /// Returns the next message, or reports that a long one has advanced. Cancel safe. An error is
+    /// final.
     pub async fn recv_or_progress(&mut self) -> Result<Received<T>, SessionError> {
-        // Progress is counted in bytes, so that a peer cannot keep a session alive with tiny chunks.
+        // Progress is counted in bytes, so that a peer cannot keep a session alive with tiny
+        // chunks.
         let chunks_before = self.joined.len() / CHUNK_BYTES;
         loop {
             let sealed = self.link.recv().await?;
             let plaintext = self.cipher.decrypt(&sealed);
-            let plaintext = plaintext.map_err(|source| SessionError::Cipher { peer: self.peer.clone(), source })?;
+            let plaintext = plaintext
+                .map_err(|source| SessionError::Cipher { peer: self.peer.clone(), source })?;
             if let Some(message) = self.handle_chunk(&plaintext)? {
                 return Ok(Received::Message(message));
             }
@@ -208,14 +227,17 @@ impl<T: Encoded> MessageReceiver<T> {
     /// Takes one chunk and gives the message if it was the last.
     fn handle_chunk(&mut self, plaintext: &[u8]) -> Result<Option<T>, SessionError> {
         let refuse = |cause| SessionError::Chunks { peer: self.peer.clone(), cause };
-        let (flag, chunk) = plaintext.split_first().ok_or_else(|| refuse("a chunk without a flag"))?;
+        let (flag, chunk) =
+            plaintext.split_first().ok_or_else(|| refuse("a chunk without a flag"))?;
         let len = self.joined.len() + chunk.len();
         let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
         match *flag {
-            MORE if chunk.is_empty() => return Err(refuse("an empty chunk that says more follows")),
+            MORE if chunk.is_empty() => {
+                return Err(refuse("an empty chunk that says more follows"));
+            }
             MORE => {
                 self.joined.extend_from_slice(chunk);
                 return Ok(None);

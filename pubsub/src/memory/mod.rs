@@ -1,16 +1,17 @@
-//! A network in memory: every host of a process or of a simulation, with links that can be cut, stalled and frozen.
+//! A network in memory: every host of a process or of a simulation, with links that can be cut,
+//! stalled and frozen.
 //!
 //! ```text
 //!   MemoryNetwork ── host("m1") ──▶ MemoryTransport     dial, listen, subscribe, fanout
 //!        └─ partition · heal · freeze · thaw · drop_links
 //! ```
 //!
-//! A partition behaves as TCP does: what was sent waits, and flows again when the route reopens, unless either end gave up before. A
-//! frozen host has all its routes blocked. Bounds are those of the real transport, so a peer that does not drain is cut off here as
-//! well.
+//! A partition behaves as TCP does: what was sent waits, and flows again when the route reopens,
+//! unless either end gave up before. A frozen host has all its routes blocked. Bounds are those of
+//! the real transport, so a peer that does not drain is cut off here as well.
 //!
-//! **Invariants.** No task is started, no clock is read and no random number drawn: under a seeded single-threaded runtime
-//! the same calls give the same order.
+//! **Invariants.** No task is started, no clock is read and no random number drawn: under a seeded
+//! single-threaded runtime the same calls give the same order.
 
 mod pipe;
 mod transport;
@@ -116,10 +117,16 @@ impl Default for MemoryNetwork {
 impl MemoryNetwork {
     /// A network on which everyone reaches everyone.
     pub fn new() -> Self {
-        Self { shared: Arc::new(Shared { state: Mutex::new(State::default()), changed: Notify::new() }) }
+        Self {
+            shared: Arc::new(Shared {
+                state: Mutex::new(State::default()),
+                changed: Notify::new(),
+            }),
+        }
     }
 
-    /// The transport of the host that others dial as `name`: a host name or an address, without a port.
+    /// The transport of the host that others dial as `name`: a host name or an address, without a
+    /// port.
     pub fn host(&self, name: impl Into<String>) -> MemoryTransport {
         MemoryTransport::new(self.shared.clone(), name.into())
     }
@@ -152,7 +159,8 @@ impl MemoryNetwork {
         self.shared.ring();
     }
 
-    /// Blocks every route from and to a host, as if its machine stood still: connections stay open and nothing moves.
+    /// Blocks every route from and to a host, as if its machine stood still: connections stay open
+    /// and nothing moves.
     pub fn freeze(&self, host: &str) {
         self.shared.state.lock().frozen.insert(host.to_owned());
         self.shared.ring();
@@ -166,7 +174,8 @@ impl MemoryNetwork {
 
     /// Cuts every link and subscription between two hosts. New ones may be opened at once.
     pub fn drop_links(&self, a: &str, b: &str) {
-        let pipes: Vec<_> = self.shared.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
+        let pipes: Vec<_> =
+            self.shared.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
         for pipe in pipes.iter().filter(|pipe| pipe.joins(a, b)) {
             pipe.cut("the connection was reset");
         }

@@ -1,4 +1,5 @@
-//! One direction of a connection: a bounded queue of whole messages over a route that may be blocked.
+//! One direction of a connection: a bounded queue of whole messages over a route that may be
+//! blocked.
 
 use super::Shared;
 use bytes::Bytes;
@@ -18,7 +19,8 @@ struct Queue {
     ended: Option<String>,
     /// Set when the connection is gone; what is queued is lost.
     cut: Option<String>,
-    /// Set when the receiver is gone. The sender hears of it when the route back is open, as with TCP's reset.
+    /// Set when the receiver is gone. The sender hears of it when the route back is open, as with
+    /// TCP's reset.
     abandoned: Option<String>,
 }
 
@@ -44,10 +46,12 @@ pub(super) enum Offered {
 
 impl Pipe {
     pub(super) fn new(network: Arc<Shared>, from: &str, to: &str, bytes_max: usize) -> Arc<Self> {
-        let queue = Queue { messages: VecDeque::new(), bytes: 0, ended: None, cut: None, abandoned: None };
+        let queue =
+            Queue { messages: VecDeque::new(), bytes: 0, ended: None, cut: None, abandoned: None };
         let from = from.to_owned();
         let to = to.to_owned();
-        let pipe = Self { network, from, to, bytes_max, queue: Mutex::new(queue), changed: Notify::new() };
+        let pipe =
+            Self { network, from, to, bytes_max, queue: Mutex::new(queue), changed: Notify::new() };
         let pipe = Arc::new(pipe);
         pipe.network.state.lock().register(&pipe);
         pipe

@@ -4,7 +4,8 @@ use super::pipe::{Offered, Pipe};
 use super::{BACKLOG_MAX, Endpoint, Fan, Shared, fits, named};
 use bytes::Bytes;
 use saltern_wire::io::{
-    Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport, TransportError,
+    Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport,
+    TransportError,
 };
 use saltern_wire::limits::{FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS, NOISE_MESSAGE_BYTES_MAX};
 use std::io::{Error, ErrorKind};
@@ -15,7 +16,8 @@ use tokio::sync::mpsc;
 /// Bytes under way in one direction of a link; the sender waits above it.
 const LINK_WINDOW_BYTES: usize = 256 * 1024;
 
-/// Bytes queued for one subscriber; above it the subscriber is cut off. The same as at the real ZMTP proxy.
+/// Bytes queued for one subscriber; above it the subscriber is cut off. The same as at the real
+/// ZMTP proxy.
 const SUBSCRIBER_QUEUE_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
 /// One host.
@@ -41,7 +43,8 @@ impl MemoryTransport {
 
     /// The local endpoint that `bind` asks for, with a port of its own.
     fn endpoint(&self, bind: &Address) -> Result<Endpoint, TransportError> {
-        let refuse = |kind| TransportError::Address { address: bind.clone(), source: Error::from(kind) };
+        let refuse =
+            |kind| TransportError::Address { address: bind.clone(), source: Error::from(kind) };
         let any = matches!(bind.host(), "0.0.0.0" | "::" | "localhost" | "127.0.0.1" | "::1");
         if !any && bind.host() != self.name {
             return Err(refuse(ErrorKind::AddrNotAvailable));
@@ -62,14 +65,17 @@ impl MemoryTransport {
                 let changed = self.network.changed.notified();
                 tokio::pin!(changed);
                 changed.as_mut().enable();
-                if self.network.flows(&self.name, &endpoint.0) && self.network.flows(&endpoint.0, &self.name) {
+                if self.network.flows(&self.name, &endpoint.0)
+                    && self.network.flows(&endpoint.0, &self.name)
+                {
                     return;
                 }
                 changed.await;
             }
         };
         let within = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
-        let timed_out = |_| TransportError::TimedOut { peer: named(endpoint), after_ms: HANDSHAKE_TIMEOUT_MS };
+        let timed_out =
+            |_| TransportError::TimedOut { peer: named(endpoint), after_ms: HANDSHAKE_TIMEOUT_MS };
         tokio::time::timeout(within, open).await.map_err(timed_out)
     }
 
@@ -104,7 +110,11 @@ impl End {
 /// Makes the two halves.
 fn end(outgoing: Arc<Pipe>, incoming: Arc<Pipe>, peer: String) -> Link {
     let end = Arc::new(End { outgoing, incoming, peer: peer.clone() });
-    Link { sender: Box::new(MemorySender(end.clone())), receiver: Box::new(MemoryReceiver(end)), peer }
+    Link {
+        sender: Box::new(MemorySender(end.clone())),
+        receiver: Box::new(MemoryReceiver(end)),
+        peer,
+    }
 }
 
 struct MemorySender(Arc<End>);
@@ -135,7 +145,10 @@ struct MemoryListener {
 #[async_trait::async_trait]
 impl Listener for MemoryListener {
     async fn accept(&mut self) -> Result<Link, TransportError> {
-        let gone = || TransportError::Closed { peer: named(&self.endpoint), cause: "the listener is gone".into() };
+        let gone = || TransportError::Closed {
+            peer: named(&self.endpoint),
+            cause: "the listener is gone".into(),
+        };
         self.links.recv().await.ok_or_else(gone)
     }
 
@@ -157,7 +170,8 @@ struct MemoryFanout {
 }
 
 impl MemoryFanout {
-    /// Changes this fan-out and gives the pipes that have to be cut, which happens after the lock is free.
+    /// Changes this fan-out and gives the pipes that have to be cut, which happens after the lock
+    /// is free.
     fn change(&self, change: impl FnOnce(&mut Fan) -> Vec<Arc<Pipe>>, cause: &str) {
         let gone: Vec<_> = self.pipes().into_iter().filter(|pipe| pipe.is_gone()).collect();
         let cut = {
@@ -174,7 +188,8 @@ impl MemoryFanout {
     fn pipes(&self) -> Vec<Arc<Pipe>> {
         let state = self.network.state.lock();
         let fan = state.fans.get(&self.endpoint);
-        fan.map(|fan| fan.subscribers.iter().map(|(_, pipe)| pipe.clone()).collect()).unwrap_or_default()
+        fan.map(|fan| fan.subscribers.iter().map(|(_, pipe)| pipe.clone()).collect())
+            .unwrap_or_default()
     }
 }
 
@@ -202,7 +217,8 @@ impl Fanout for MemoryFanout {
         self.change(
             |fan| {
                 fan.admitted.remove(&capability);
-                let (cut, kept) = fan.subscribers.drain(..).partition(|(used, _)| *used == capability);
+                let (cut, kept) =
+                    fan.subscribers.drain(..).partition(|(used, _)| *used == capability);
                 fan.subscribers = kept;
                 let cut: Vec<(Capability, Arc<Pipe>)> = cut;
                 cut.into_iter().map(|(_, pipe)| pipe).collect()
@@ -256,7 +272,8 @@ impl Transport for MemoryTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
         let endpoint = self.resolve(address);
         self.reach(&endpoint).await?;
-        let closed = |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
+        let closed =
+            |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
         let backlog = self.network.state.lock().listeners.get(&endpoint).cloned();
         let backlog = backlog.ok_or_else(|| closed("connection refused"))?;
         let (ours, theirs) = self.connect(&endpoint);
@@ -278,8 +295,10 @@ impl Transport for MemoryTransport {
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
         let endpoint = self.resolve(address);
         self.reach(&endpoint).await?;
-        let closed = |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
-        let pipe = Pipe::new(self.network.clone(), &endpoint.0, &self.name, SUBSCRIBER_QUEUE_BYTES_MAX);
+        let closed =
+            |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
+        let pipe =
+            Pipe::new(self.network.clone(), &endpoint.0, &self.name, SUBSCRIBER_QUEUE_BYTES_MAX);
         let mut state = self.network.state.lock();
         let fan = state.fans.get_mut(&endpoint).ok_or_else(|| closed("connection refused"))?;
         if !fan.admitted.remove(&capability) {

@@ -1,9 +1,10 @@
-//! Sessions (4506), the minion's side: all of them over one DEALER ([`super::shared`]), each a connection of its own behind the ZMTP proxy.
+//! Sessions (4506), the minion's side: all of them over one DEALER ([`super::shared`]), each a
+//! connection of its own behind the ZMTP proxy.
 
 use super::frame::READY_BYTES_MAX;
-use super::proxy::{self, Called};
 use super::limits::ConnectionLimits;
 use super::mux::Number;
+use super::proxy::{self, Called};
 use super::relay::{Connection, Flow, Inbox, LinkGuard, Streams, relay};
 use super::shared::{Dealer, Shared, Sockets};
 use super::stream::{FrameReader, shake_hands};
@@ -49,7 +50,8 @@ async fn open(
     let streams = Streams { outer, outer_ahead, behind: socket.mux.channel(number) };
     let flow_here = flow.clone();
     let limits = limits.clone();
-    let connection = Connection { flow: flow_here, place: None, peer: called, port: called.port(), limits };
+    let connection =
+        Connection { flow: flow_here, place: None, peer: called, port: called.port(), limits };
     let standing = socket.clone();
     let needed = flow.clone();
     let violation_log = violation_log.clone();

@@ -6,11 +6,12 @@
 //!   frame     flags 1 (1 more, 2 long, 4 command) · length 1 or 8 · body
 //! ```
 //!
-//! **Invariants.** A length is compared with its limit before a single byte is reserved for it. A frame keeps its bytes as
-//! they came, so that it is passed on without being built again.
+//! **Invariants.** A length is compared with its limit before a single byte is reserved for it. A
+//! frame keeps its bytes as they came, so that it is passed on without being built again.
 //!
-//! **It refuses** every mechanism but NULL, ZMTP 2, reserved flags, commands with "more", and malformed properties. Heartbeats are
-//! answered where messages go both ways, although Saltern itself sends none.
+//! **It refuses** every mechanism but NULL, ZMTP 2, reserved flags, commands with "more", and
+//! malformed properties. Heartbeats are answered where messages go both ways, although Saltern
+//! itself sends none.
 
 use bytes::{Buf, Bytes, BytesMut};
 use saltern_wire::cast;
@@ -122,13 +123,15 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
     if !frame.command {
         return Err(FrameError::Ready("is missing"));
     }
-    let mut rest = frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has another name"))?;
+    let mut rest =
+        frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has another name"))?;
     let mut found = None;
     while let Some((name_len, after)) = rest.split_first() {
         let torn = FrameError::Ready("is torn");
         let (name, after) = after.split_at_checked(usize::from(*name_len)).ok_or(torn.clone())?;
         let (value_len, after) = after.split_first_chunk::<4>().ok_or(torn.clone())?;
-        let value_len = usize::try_from(u32::from_be_bytes(*value_len)).map_err(|_| torn.clone())?;
+        let value_len =
+            usize::try_from(u32::from_be_bytes(*value_len)).map_err(|_| torn.clone())?;
         let (value, after) = after.split_at_checked(value_len).ok_or(torn)?;
         rest = after;
         if name.eq_ignore_ascii_case(b"Identity") && !value.is_empty() {
@@ -174,7 +177,8 @@ impl Frame {
     }
 }
 
-/// Takes the first frame off `buffer`, `None` while it is not complete. Its body may have `max` bytes.
+/// Takes the first frame off `buffer`, `None` while it is not complete. Its body may have `max`
+/// bytes.
 pub(super) fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Frame>, FrameError> {
     let Some((header, body)) = header(buffer, max)? else { return Ok(None) };
     if buffer.len() < header + body {
@@ -185,7 +189,8 @@ pub(super) fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Fra
     Ok(Some(Frame { command: flags & COMMAND != 0, more: flags & MORE != 0, raw, header }))
 }
 
-/// Bytes that are missing until the first frame of `buffer` is complete, as far as its header tells.
+/// Bytes that are missing until the first frame of `buffer` is complete, as far as its header
+/// tells.
 pub(super) fn missing(buffer: &BytesMut, max: usize) -> usize {
     match header(buffer, max) {
         Ok(Some((header, body))) => (header + body).saturating_sub(buffer.len()),
@@ -214,8 +219,9 @@ fn header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, Frame
     }
 }
 
-/// The answer to a heartbeat (RFC 37/ZMTP 3.1): `PING`, two bytes of a time to live, and a context that comes back. `None`
-/// for every other frame, and for a longer context than the 16 bytes that there may be.
+/// The answer to a heartbeat (RFC 37/ZMTP 3.1): `PING`, two bytes of a time to live, and a context
+/// that comes back. `None` for every other frame, and for a longer context than the 16 bytes that
+/// there may be.
 pub(super) fn pong(frame: &Frame) -> Option<Bytes> {
     let context = frame.body().strip_prefix(b"\x04PING").filter(|_| frame.command)?.get(2..)?;
     if context.len() > HEARTBEAT_CONTEXT_BYTES_MAX {
@@ -248,8 +254,8 @@ pub(super) fn number_frame(number: u64) -> Bytes {
     frame.into()
 }
 
-/// A message of two frames, an empty one and one with `sign`, from the ZMTP proxy to the socket behind it. A peer cannot forge it, because
-/// the ZMTP proxy lets no multi-frame message through.
+/// A message of two frames, an empty one and one with `sign`, from the ZMTP proxy to the socket
+/// behind it. A peer cannot forge it, because the ZMTP proxy lets no multi-frame message through.
 pub(super) fn control(sign: u8) -> Bytes {
     Bytes::copy_from_slice(&[MORE, 0, 0, 1, sign])
 }
@@ -299,10 +305,17 @@ mod tests {
         assert_eq!(check(b"\x04\x06\x05READY"), Err(FrameError::Ready("names no socket type")));
         assert_eq!(check(b"\x04\x05\x04PING"), Err(FrameError::Ready("has another name")));
         assert_eq!(check(b"\x04\x07\x05READY\x20"), Err(FrameError::Ready("is torn")));
-        assert_eq!(check(b"\x04\x0c\x05READY\x01a\xff\xff\xff\xff"), Err(FrameError::Ready("is torn")));
+        assert_eq!(
+            check(b"\x04\x0c\x05READY\x01a\xff\xff\xff\xff"),
+            Err(FrameError::Ready("is torn"))
+        );
         let mut empty = b"\x04\x13\x05READY".to_vec();
         property(&mut empty, "Identity", b"");
-        assert_eq!(check(&empty), Err(FrameError::Ready("names no socket type")), "an empty identity is none");
+        assert_eq!(
+            check(&empty),
+            Err(FrameError::Ready("names no socket type")),
+            "an empty identity is none"
+        );
     }
 
     #[test]
@@ -318,8 +331,14 @@ mod tests {
     #[test]
     fn a_heartbeat_is_answered_with_its_context() {
         let answer = |bytes: &[u8]| pong(&frames(bytes, 100).0[0]);
-        assert_eq!(answer(b"\x04\x09\x04PING\x00\x0aab").as_deref(), Some(b"\x04\x07\x04PONGab".as_slice()));
-        assert_eq!(answer(b"\x04\x07\x04PING\x00\x00").as_deref(), Some(b"\x04\x05\x04PONG".as_slice()));
+        assert_eq!(
+            answer(b"\x04\x09\x04PING\x00\x0aab").as_deref(),
+            Some(b"\x04\x07\x04PONGab".as_slice())
+        );
+        assert_eq!(
+            answer(b"\x04\x07\x04PING\x00\x00").as_deref(),
+            Some(b"\x04\x05\x04PONG".as_slice())
+        );
         assert_eq!(answer(b"\x04\x06\x04PING\x00"), None, "without its time to live");
         assert_eq!(answer(&message(b"\x04PING\x00\x00")), None, "a message is none");
         assert_eq!(answer(b"\x04\x05\x04PONG"), None);

@@ -1,8 +1,8 @@
 //! Fuzz target: what a stranger may write to a port of the ZMTP proxy, from the first byte on.
 
 use super::frame::{
-    FrameError, GREETING_BYTES, READY_BYTES_MAX, check_greeting, check_ready, greeting, message, missing, ready,
-    take_frame,
+    FrameError, GREETING_BYTES, READY_BYTES_MAX, check_greeting, check_ready, greeting, message,
+    missing, ready, take_frame,
 };
 use bytes::{Buf, BytesMut};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -39,7 +39,11 @@ fn advance(read: &mut Read, buffer: &mut BytesMut) -> Result<(), FrameError> {
         if read.ready {
             let frame = frame.whole_message()?;
             let again = take_frame(&mut BytesMut::from(&message(frame.body())[..]), max)?;
-            assert_eq!(again.as_ref().map(|frame| frame.body()), Some(frame.body()), "it goes out as it came in");
+            assert_eq!(
+                again.as_ref().map(|frame| frame.body()),
+                Some(frame.body()),
+                "it goes out as it came in"
+            );
             read.messages.push(frame.body().to_vec());
         } else {
             check_ready(&frame, "DEALER")?;
@@ -83,9 +87,11 @@ fn fuzz_zmtp() {
     let mut long = hello.clone();
     long.extend_from_slice(b"\x02\x00\x00\x00\x00\x00\x00\x00\x03abc");
     // An empty identity is none, and names are compared without their case.
-    let named =
-        [greeting().as_slice(), b"\x04\x29\x05READY\x0bSOCKET-TYPE\x00\x00\x00\x06DEALER\x08Identity\x00\x00\x00\x00"]
-            .concat();
+    let named = [
+        greeting().as_slice(),
+        b"\x04\x29\x05READY\x0bSOCKET-TYPE\x00\x00\x00\x06DEALER\x08Identity\x00\x00\x00\x00",
+    ]
+    .concat();
     for (name, bytes) in [("hello", &hello), ("talk", &talk), ("long", &long), ("named", &named)] {
         saltern_wire::keep!("zmtp", name, bytes);
     }

@@ -1,5 +1,5 @@
-//! The private side: unix sockets in a directory of our own, on which the zeromq sockets are bound and to which only the ZMTP proxy
-//! connects.
+//! The private side: unix sockets in a directory of our own, on which the zeromq sockets are bound
+//! and to which only the ZMTP proxy connects.
 
 use super::frame::READY_BYTES_MAX;
 use super::stream::{FrameReader, StreamError, shake_hands};
@@ -26,7 +26,8 @@ const PREFIX: &str = "saltern-gate-";
 /// The file in a directory that its process holds locked for as long as it lives.
 const LOCK: &str = "lock";
 
-/// The private directory of one transport. Removed when dropped; that of a process that was killed, by the next that starts.
+/// The private directory of one transport. Removed when dropped; that of a process that was killed,
+/// by the next that starts.
 #[derive(Debug)]
 pub(super) struct PrivateDirectory {
     dir: tempfile::TempDir,
@@ -35,8 +36,8 @@ pub(super) struct PrivateDirectory {
 }
 
 impl PrivateDirectory {
-    /// Makes it, mode 0700: in memory where the system has a place for that; else in the place for temporary files, or in `/tmp` where
-    /// that has too long a name.
+    /// Makes it, mode 0700: in memory where the system has a place for that; else in the place for
+    /// temporary files, or in `/tmp` where that has too long a name.
     pub(super) fn make() -> std::io::Result<Self> {
         let mut place = std::env::temp_dir();
         if place.as_os_str().len() + PREFIX.len() + "/123456".len() > DIR_BYTES_MAX {
@@ -72,13 +73,16 @@ impl PrivateDirectory {
     }
 }
 
-/// Removes the directories of processes that died without cleaning up: ours, and with a lock that no process holds. What cannot be
-/// removed is left; the next start tries again.
+/// Removes the directories of processes that died without cleaning up: ours, and with a lock that
+/// no process holds. What cannot be removed is left; the next start tries again.
 fn remove_stale(place: &Path) {
     let Ok(entries) = std::fs::read_dir(place) else { return };
-    for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
+    for entry in
+        entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX))
+    {
         let path = entry.path();
-        let own = entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == getuid().as_raw());
+        let own =
+            entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == getuid().as_raw());
         let lock = own.then(|| File::open(path.join(LOCK)));
         // A directory without a lock is just being made.
         if let Some(Ok(lock)) = lock
@@ -90,15 +94,16 @@ fn remove_stale(place: &Path) {
     }
 }
 
-/// Connects to the zeromq socket at `path` as a peer of type `ours` with `identity`. Gives the stream, and what was read
-/// ahead.
+/// Connects to the zeromq socket at `path` as a peer of type `ours` with `identity`. Gives the
+/// stream, and what was read ahead.
 pub(super) async fn enter(
     path: &Path,
     ours: &'static str,
     identity: &[u8],
     theirs: &'static str,
 ) -> Result<(UnixStream, BytesMut), StreamError> {
-    // The crate's accept loop spins without end when it finds no descriptor: this one is freed for it.
+    // The crate's accept loop spins without end when it finds no descriptor: this one is freed for
+    // it.
     let spare = File::open("/dev/null")?;
     let stream = UnixStream::connect(path).await?;
     drop(spare);
@@ -132,7 +137,10 @@ mod tests {
         let new = place.path().join("saltern-gate-new001");
         std::fs::create_dir(&new).expect("new");
         remove_stale(place.path());
-        assert_eq!([&dead, &foreign, &used, &new].map(|path| path.exists()), [false, true, true, true]);
+        assert_eq!(
+            [&dead, &foreign, &used, &new].map(|path| path.exists()),
+            [false, true, true, true]
+        );
         drop(held);
         remove_stale(place.path());
         assert!(!used.exists(), "its process is gone");

@@ -1,4 +1,5 @@
-//! The connection limiter of one port: it bounds all connections, those of each source, and the unproven (unauthenticated) ones.
+//! The connection limiter of one port: it bounds all connections, those of each source, and the
+//! unproven (unauthenticated) ones.
 //!
 //! ```text
 //!   peer ─▶ rate of the source ─▶ all ─▶ of the source ─▶ unproven ─▶ Permit
@@ -8,9 +9,10 @@
 //!
 //! A source is an IPv4 address, or the /64 network of an IPv6 one, whose owner has all of it.
 //!
-//! **Invariants.** A connection counts from the accept to its last byte, whatever becomes of it. A refusal costs one accepted
-//! socket and no memory. A flood from few sources does not keep the others out: among unproven connections, a
-//! newcomer displaces the oldest of the source that has the most.
+//! **Invariants.** A connection counts from the accept to its last byte, whatever becomes of it. A
+//! refusal costs one accepted socket and no memory. A flood from few sources does not keep the
+//! others out: among unproven connections, a newcomer displaces the oldest of the source that has
+//! the most.
 
 use super::limits::ConnectionLimits;
 use super::violation::ViolationLog;
@@ -24,11 +26,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Time that a connection has to authenticate when others wait for its permit: a handshake takes milliseconds, and a
-/// few round trips around the earth fit.
+/// Time that a connection has to authenticate when others wait for its permit: a handshake takes
+/// milliseconds, and a few round trips around the earth fit.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Sources that are remembered for their rate alone. Beyond it the idle ones are forgotten, and begin anew.
+/// Sources that are remembered for their rate alone. Beyond it the idle ones are forgotten, and
+/// begin anew.
 const SOURCES_MAX: usize = 4096;
 
 /// What counts as one source: an IPv4 address, or the /64 network of an IPv6 one.
@@ -74,8 +77,18 @@ pub(super) struct ConnectionLimiter {
 }
 
 impl ConnectionLimiter {
-    pub(super) fn new(limits: ConnectionLimits, violation_log: ViolationLog, port: u16) -> Arc<Self> {
-        Arc::new(Self { limits, violation_log, port, clock: SystemClock::new(), occupancy: Mutex::default() })
+    pub(super) fn new(
+        limits: ConnectionLimits,
+        violation_log: ViolationLog,
+        port: u16,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            limits,
+            violation_log,
+            port,
+            clock: SystemClock::new(),
+            occupancy: Mutex::default(),
+        })
     }
 
     /// A permit for a connection from `address`, unless a limit is reached.
@@ -113,13 +126,19 @@ enum ConnectionLimitError {
 
 impl Occupancy {
     /// Counts a newcomer, or says what keeps it out.
-    fn admit(&mut self, from: IpAddr, now: Duration, limits: &ConnectionLimits) -> Result<(u64, CancellationToken), ConnectionLimitError> {
+    fn admit(
+        &mut self,
+        from: IpAddr,
+        now: Duration,
+        limits: &ConnectionLimits,
+    ) -> Result<(u64, CancellationToken), ConnectionLimitError> {
         if !self.sources.contains_key(&from) && self.sources.len() >= SOURCES_MAX {
             self.sources.retain(|_, source| source.all > 0);
         }
         let full = u64::from(limits.arrivals_per_address_burst) * 1000;
         let known = self.sources.entry(from);
-        let source = known.or_insert_with(|| Source { tokens: full, counted: now, ..Source::default() });
+        let source =
+            known.or_insert_with(|| Source { tokens: full, counted: now, ..Source::default() });
         let elapsed = cast::millis(now.saturating_sub(source.counted));
         if elapsed > 0 {
             let earned = elapsed.saturating_mul(u64::from(limits.arrivals_per_address_per_second));
@@ -134,14 +153,17 @@ impl Occupancy {
             return Err(ConnectionLimitError::Source);
         }
         let own = source.unproven.len();
-        // An unproven connection is displaced at the overall limit too: for a moment there is one connection too many.
+        // An unproven connection is displaced at the overall limit too: for a moment there is one
+        // connection too many.
         if self.all >= limits.connections_max && !self.displace(own, now) {
             return Err(ConnectionLimitError::Full);
         }
         if self.unproven >= limits.unproven_max && !self.displace(own, now) {
             return Err(ConnectionLimitError::Unproven);
         }
-        let Some(source) = self.sources.get_mut(&from) else { return Err(ConnectionLimitError::Unproven) };
+        let Some(source) = self.sources.get_mut(&from) else {
+            return Err(ConnectionLimitError::Unproven);
+        };
         let number = self.next;
         let cut = CancellationToken::new();
         source.all += 1;
@@ -152,9 +174,13 @@ impl Occupancy {
         Ok((number, cut))
     }
 
-    /// Cuts one that has proved nothing, to make room for a newcomer whose source has `own` of them.
+    /// Cuts one that has proved nothing, to make room for a newcomer whose source has `own` of
+    /// them.
     fn displace(&mut self, own: usize, now: Duration) -> bool {
-        let Some(most) = self.sources.values_mut().max_by_key(|source| source.unproven.len()) else { return false };
+        let Some(most) = self.sources.values_mut().max_by_key(|source| source.unproven.len())
+        else {
+            return false;
+        };
         let more = most.unproven.len() > own;
         let Some(oldest) = most.unproven.first_entry() else { return false };
         if !more && now.saturating_sub(oldest.get().since) < PATIENCE {
@@ -166,7 +192,8 @@ impl Occupancy {
     }
 
     fn prove(&mut self, from: IpAddr, number: u64) {
-        let unproven = self.sources.get_mut(&from).and_then(|source| source.unproven.remove(&number));
+        let unproven =
+            self.sources.get_mut(&from).and_then(|source| source.unproven.remove(&number));
         self.unproven -= usize::from(unproven.is_some());
     }
 }
@@ -232,7 +259,11 @@ mod tests {
 
     #[test]
     fn places_are_limited_and_given_back() {
-        let limiter = limiter(ConnectionLimits { connections_max: 3, connections_per_address_max: 2, ..limits() });
+        let limiter = limiter(ConnectionLimits {
+            connections_max: 3,
+            connections_per_address_max: 2,
+            ..limits()
+        });
         let [mut first, second] = [(); 2].map(|()| limiter.enter(NEAR).expect("room"));
         first.prove();
         assert!(limiter.enter(NEAR).is_none(), "two from one address, of this machine or not");
@@ -248,18 +279,25 @@ mod tests {
         drop((first, third));
         let occupancy = limiter.occupancy.lock();
         assert_eq!((occupancy.all, occupancy.unproven), (0, 0));
-        assert!(occupancy.sources.values().all(|source| source.all == 0 && source.unproven.is_empty()));
+        assert!(
+            occupancy.sources.values().all(|source| source.all == 0 && source.unproven.is_empty())
+        );
     }
 
     #[test]
     fn a_flood_from_one_source_gives_way_to_others() {
         let limiter = limiter(ConnectionLimits { unproven_max: 4, ..limits() });
         let now = Duration::from_secs(100);
-        let occupancy: Vec<_> = (0..4).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
+        let occupancy: Vec<_> =
+            (0..4).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
         assert!(limiter.enter_at(NEAR, now).is_none(), "its source is at the limit");
         let mut far = limiter.enter_at(FAR, now).expect("another source");
         let cut = |place: &Permit| place.cut().is_cancelled();
-        assert_eq!(occupancy.iter().map(cut).collect::<Vec<_>>(), [true, false, false, false], "the oldest");
+        assert_eq!(
+            occupancy.iter().map(cut).collect::<Vec<_>>(),
+            [true, false, false, false],
+            "the oldest"
+        );
         far.prove();
         assert!(!far.cut().is_cancelled());
         let _next = limiter.enter_at(NEAR, now).expect("a place is free again");
@@ -276,7 +314,8 @@ mod tests {
         let now = Duration::from_secs(100);
         let mut fleet = limiter.enter_at(FAR, now).expect("room");
         fleet.prove();
-        let occupancy: Vec<_> = (0..3).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
+        let occupancy: Vec<_> =
+            (0..3).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
         assert!(limiter.enter_at(NEAR, now).is_none(), "it cannot displace its own source");
         let _other = limiter.enter_at(FAR, now).expect("an unproven one is displaced");
         assert!(occupancy[0].cut().is_cancelled() && !fleet.cut().is_cancelled());
@@ -286,12 +325,14 @@ mod tests {
     fn a_source_that_knocks_too_often_is_refused_until_it_rests() {
         let limiter = limiter(ConnectionLimits { arrivals_per_address_burst: 5, ..limits() });
         let now = Duration::from_secs(100);
-        let come = |address, now| (0..20).filter(|_| limiter.enter_at(address, now).is_some()).count();
+        let come =
+            |address, now| (0..20).filter(|_| limiter.enter_at(address, now).is_some()).count();
         assert_eq!(come(NEAR, now), 5);
         assert_eq!(come(FAR, now), 5, "each source for itself");
         assert_eq!(come(NEAR, now + Duration::from_millis(300)), 3, "ten a second");
         assert_eq!(come(NEAR, now + Duration::from_secs(60)), 5, "and never more than the burst");
-        let neighbours: [IpAddr; 2] = ["2001:db8::1", "2001:db8::ffff:2"].map(|text| text.parse().expect("valid"));
+        let neighbours: [IpAddr; 2] =
+            ["2001:db8::1", "2001:db8::ffff:2"].map(|text| text.parse().expect("valid"));
         assert_eq!(neighbours.map(|address| come(address, now)), [5, 0], "a /64 is one source");
     }
 

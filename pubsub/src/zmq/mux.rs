@@ -6,12 +6,14 @@
 //!   relay ◀─ ┴─ number · message ◀─ unix ─────┴─◀ link
 //! ```
 //!
-//! A stream per connection would cost two descriptors and a socket peer each, and messages could not be batched. Here a frame with the
-//! connection's number precedes every message, in both directions. The socket sees one peer; only the ZMTP proxy tracks connections.
+//! A stream per connection would cost two descriptors and a socket peer each, and messages could
+//! not be batched. Here a frame with the connection's number precedes every message, in both
+//! directions. The socket sees one peer; only the ZMTP proxy tracks connections.
 //!
-//! **Invariants.** Messages of one connection keep their order. What waits here is bounded by the windows of the sessions
-//! ([`super::relay`]), each for itself. A slow session holds up no other: both ends of the stream are always read, into queues that
-//! their session's window bounds. A mux that breaks ends every session on it.
+//! **Invariants.** Messages of one connection keep their order. What waits here is bounded by the
+//! windows of the sessions ([`super::relay`]), each for itself. A slow session holds up no other:
+//! both ends of the stream are always read, into queues that their session's window bounds. A mux
+//! that breaks ends every session on it.
 
 use super::frame::{FrameError, number_frame};
 use super::stream::{FrameReader, StreamError, write_some};
@@ -57,10 +59,12 @@ impl Drop for Carried {
 }
 
 impl Mux {
-    /// Takes over a connection to the socket behind, and what was read ahead of it. A task carries messages until the socket is gone.
+    /// Takes over a connection to the socket behind, and what was read ahead of it. A task carries
+    /// messages until the socket is gone.
     pub(super) fn new(stream: UnixStream, ahead: BytesMut) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared { queue, channels: Mutex::default(), over: CancellationToken::new() });
+        let shared =
+            Arc::new(Shared { queue, channels: Mutex::default(), over: CancellationToken::new() });
         let carried = Carried(shared.clone());
         tokio::spawn(async move {
             let reason = tokio::select! {
@@ -132,7 +136,10 @@ impl MuxSender<'_> {
 }
 
 /// Writes what connections say, each message behind its number.
-async fn inward(stream: &UnixStream, mut waiting: mpsc::UnboundedReceiver<(Number, Bytes)>) -> StreamError {
+async fn inward(
+    stream: &UnixStream,
+    mut waiting: mpsc::UnboundedReceiver<(Number, Bytes)>,
+) -> StreamError {
     let mut messages = Vec::with_capacity(MESSAGES_AT_ONCE);
     let mut pieces = VecDeque::new();
     while waiting.recv_many(&mut messages, MESSAGES_AT_ONCE).await > 0 {
@@ -163,9 +170,12 @@ async fn outward(mut reader: FrameReader<'_, UnixStream>, shared: &Shared) -> St
     }
 }
 
-async fn addressed(reader: &mut FrameReader<'_, UnixStream>) -> Result<(Number, Outgoing), StreamError> {
+async fn addressed(
+    reader: &mut FrameReader<'_, UnixStream>,
+) -> Result<(Number, Outgoing), StreamError> {
     let front = reader.next().await?;
-    let number = front.body().try_into().map(u64::from_be_bytes).map_err(|_| FrameError::Multipart)?;
+    let number =
+        front.body().try_into().map(u64::from_be_bytes).map_err(|_| FrameError::Multipart)?;
     if !front.more {
         return Err(FrameError::Multipart.into());
     }
@@ -175,5 +185,9 @@ async fn addressed(reader: &mut FrameReader<'_, UnixStream>) -> Result<(Number, 
 
 /// `message` for a receiver that may keep it for a while, detached from the shared read buffer.
 pub(super) fn own(message: &Bytes) -> Bytes {
-    if message.len() < MESSAGE_COPIED_BYTES { Bytes::copy_from_slice(message) } else { message.clone() }
+    if message.len() < MESSAGE_COPIED_BYTES {
+        Bytes::copy_from_slice(message)
+    } else {
+        message.clone()
+    }
 }

@@ -1,20 +1,24 @@
-//! What a number of minions needs of the system: file descriptors, listen backlog, memory for sockets.
-//! Computed before anything is opened, so that a master that cannot serve its fleet says so at its start, and not in a storm.
+//! What a number of minions needs of the system: file descriptors, listen backlog, memory for
+//! sockets. Computed before anything is opened, so that a master that cannot serve its fleet says
+//! so at its start, and not in a storm.
 //!
-//! **Invariants.** [`Needs`] and what they are compared with are figures; only [`Room::read`] asks the system.
+//! **Invariants.** [`Needs`] and what they are compared with are figures; only [`Room::read`] asks
+//! the system.
 
+use super::limits::{ConnectionLimits, DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED};
 use super::proxy::BACKLOG;
-use super::limits::{DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED, ConnectionLimits};
 use saltern_wire::cast;
 use std::str::FromStr;
 
 /// Ports for minions: each minion has a connection at both.
 const PORTS: u64 = 2;
 
-/// Most connections beyond the fleet's: for strangers, and for minions that reconnect before their old connection is known to be dead.
+/// Most connections beyond the fleet's: for strangers, and for minions that reconnect before their
+/// old connection is known to be dead.
 const STRANGERS_MAX: u64 = 1024;
 
-/// Memory of the kernel that a connection needs to move at all, in bytes: the least buffers of both directions, a page each.
+/// Memory of the kernel that a connection needs to move at all, in bytes: the least buffers of both
+/// directions, a page each.
 const SOCKET_BYTES: u64 = 2 * 4096;
 
 /// What a fleet needs.
@@ -45,9 +49,10 @@ pub struct Room {
 pub enum Shortage {
     /// Too few file descriptors.
     #[error(
-        "minions_max is {minions}, which needs {needed} file descriptors ({DESCRIPTORS_PER_MINION} a minion, \
-         {DESCRIPTORS_RESERVED} for the rest), and this process may have {given}: raise the limit (LimitNOFILE={needed} in the \
-         unit, or `ulimit -Hn {needed}` before the start), or set minions_max to {fits} at most"
+        "minions_max is {minions}, which needs {needed} file descriptors ({DESCRIPTORS_PER_MINION} \
+         a minion, {DESCRIPTORS_RESERVED} for the rest), and this process may have {given}: \
+         raise the limit (LimitNOFILE={needed} in the unit, \
+         or `ulimit -Hn {needed}` before the start), or set minions_max to {fits} at most"
     )]
     Descriptors {
         /// The setting.
@@ -61,8 +66,9 @@ pub enum Shortage {
     },
     /// Too short a queue in front of the accept loop.
     #[error(
-        "minions_max is {minions}, of whom {needed} may come in the same moment, and net.core.somaxconn is {given}: the others \
-         would be dropped unheard; set it with `sysctl -w net.core.somaxconn={needed}`, or minions_max to {given} at most"
+        "minions_max is {minions}, of whom {needed} may come in the same moment, \
+         and net.core.somaxconn is {given}: the others would be dropped unheard; \
+         set it with `sysctl -w net.core.somaxconn={needed}`, or minions_max to {given} at most"
     )]
     Backlog {
         /// The setting.
@@ -74,8 +80,9 @@ pub enum Shortage {
     },
     /// Too little memory for sockets.
     #[error(
-        "minions_max is {minions}, whose connections need {needed} bytes of socket memory at least, and net.ipv4.tcp_mem gives \
-         all sockets of this machine {given}: raise its third number, or set minions_max to {fits} at most"
+        "minions_max is {minions}, whose connections need {needed} bytes of socket memory at \
+         least, and net.ipv4.tcp_mem gives all sockets of this machine {given}: \
+         raise its third number, or set minions_max to {fits} at most"
     )]
     SocketMemory {
         /// The setting.
@@ -101,7 +108,9 @@ impl Needs {
         let each = connections(minions);
         Self {
             minions,
-            descriptors: each.saturating_mul(DESCRIPTORS_PER_MINION).saturating_add(DESCRIPTORS_RESERVED),
+            descriptors: each
+                .saturating_mul(DESCRIPTORS_PER_MINION)
+                .saturating_add(DESCRIPTORS_RESERVED),
             backlog: minions.min(u64::try_from(BACKLOG).unwrap_or(u64::MAX)),
             socket_bytes: each.saturating_mul(PORTS * SOCKET_BYTES),
         }
@@ -143,7 +152,9 @@ impl Room {
     /// Asks the system. What it does not tell is taken to be without end.
     #[must_use]
     pub fn read() -> Self {
-        let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
+        let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile)
+            .current
+            .unwrap_or(u64::MAX);
         let page = u64::try_from(rustix::param::page_size()).unwrap_or(4096);
         Self {
             descriptors,
@@ -165,7 +176,12 @@ impl ConnectionLimits {
     pub fn for_minions(minions: u64) -> Self {
         let connections_max = cast::saturating::<usize>(connections(minions));
         let unproven_max = Self::unproven_of(connections_max);
-        Self { connections_max, connections_per_address_max: connections_max / 4 * 3, unproven_max, ..Self::default() }
+        Self {
+            connections_max,
+            connections_per_address_max: connections_max / 4 * 3,
+            unproven_max,
+            ..Self::default()
+        }
     }
 }
 
@@ -181,14 +197,20 @@ mod tests {
         assert_eq!(needs.descriptors, (2_000 + 500) * 2 + 2_000);
         assert_eq!((needs.backlog, needs.socket_bytes), (2_000, 2 * 2_500 * 8_192));
         assert_eq!(needs.check(&PLENTY), Ok(()));
-        assert_eq!(Needs::of(u64::MAX).check(&Room { descriptors: 20_000, ..PLENTY }).is_err(), true);
+        assert_eq!(
+            Needs::of(u64::MAX).check(&Room { descriptors: 20_000, ..PLENTY }).is_err(),
+            true
+        );
     }
 
     #[test]
     fn what_is_missing_is_named_with_both_numbers_and_the_remedy() {
-        let refused = |room: Room| Needs::of(10_000).check(&room).expect_err("too little").to_string();
+        let refused =
+            |room: Room| Needs::of(10_000).check(&room).expect_err("too little").to_string();
         let text = refused(Room { descriptors: 20_000, ..PLENTY });
-        for words in ["minions_max is 10000", "24048", "20000", "LimitNOFILE=24048", "minions_max to 7976"] {
+        for words in
+            ["minions_max is 10000", "24048", "20000", "LimitNOFILE=24048", "minions_max to 7976"]
+        {
             assert!(text.contains(words), "{words} in {text}");
         }
         assert!(Needs::of(7_976).check(&Room { descriptors: 20_000, ..PLENTY }).is_ok());
@@ -202,7 +224,10 @@ mod tests {
     #[test]
     fn the_system_tells() {
         let room = Room::read();
-        assert!(room.descriptors >= 64 && room.backlog > 0 && room.socket_bytes > 1 << 20, "{room:?}");
+        assert!(
+            room.descriptors >= 64 && room.backlog > 0 && room.socket_bytes > 1 << 20,
+            "{room:?}"
+        );
         assert_eq!(ConnectionLimits::for_minions(2_000).connections_max, 2_500);
     }
 }

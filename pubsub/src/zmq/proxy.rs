@@ -1,11 +1,12 @@
-//! The ZMTP proxy's TCP: how ports are opened, connections accepted and made, and how their sockets are set up.
+//! The ZMTP proxy's TCP: how ports are opened, connections accepted and made, and how their sockets
+//! are set up.
 //!
 //! ```text
 //!   TCP ── limiter ── greet, READY ── [capability] ── relay ── private unix socket ── zeromq
 //! ```
 //!
-//! The zeromq crate believes lengths it reads, keeps unbounded queues and has no time-outs; nothing reaches it that did not
-//! pass here.
+//! The zeromq crate believes lengths it reads, keeps unbounded queues and has no time-outs; nothing
+//! reaches it that did not pass here.
 //!
 //! **Invariants.** Running out of file descriptors slows accepting down and ends nothing.
 
@@ -32,11 +33,17 @@ const ACCEPT_REST: Duration = Duration::from_millis(100);
 const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
 /// Binds a port. The error is at once what the system says.
-pub(super) async fn bind(address: &Address) -> Result<(std::net::TcpListener, Address), TransportError> {
+pub(super) async fn bind(
+    address: &Address,
+) -> Result<(std::net::TcpListener, Address), TransportError> {
     let refuse = |source| TransportError::Address { address: address.clone(), source };
-    let mut candidates = tokio::net::lookup_host((address.host(), address.port())).await.map_err(refuse)?;
+    let mut candidates =
+        tokio::net::lookup_host((address.host(), address.port())).await.map_err(refuse)?;
     let Some(socket_address) = candidates.next() else {
-        return Err(refuse(std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address")));
+        return Err(refuse(std::io::Error::new(
+            std::io::ErrorKind::NotFound,
+            "the name has no address",
+        )));
     };
     let listener = bind_socket(socket_address).map_err(refuse)?;
     let port = listener.local_addr().map_err(refuse)?.port();
@@ -71,7 +78,9 @@ pub(super) async fn accept(
                     serve(stream, address, place);
                 }
             }
-            Err(error) if is_of_one_connection(&error) => count(&limiter.violation_log.counters.closed),
+            Err(error) if is_of_one_connection(&error) => {
+                count(&limiter.violation_log.counters.closed)
+            }
             Err(error) => {
                 count(&limiter.violation_log.counters.accept_failed);
                 tracing::warn!(%error, "accepting connections is paused for {} ms", ACCEPT_REST.as_millis());
@@ -93,43 +102,59 @@ pub(super) fn close_port(listener: &std::net::TcpListener) {
     let _ = SockRef::from(listener).shutdown(std::net::Shutdown::Both);
 }
 
-/// Sets up a connection: its congestion control, no delay, and a silent or unreachable peer is noticed by the system.
+/// Sets up a connection: its congestion control, no delay, and a silent or unreachable peer is
+/// noticed by the system.
 pub(super) fn tune(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
     congestion.select(stream);
-    let keepalive =
-        TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5)).with_retries(3);
+    let keepalive = TcpKeepalive::new()
+        .with_time(Duration::from_secs(15))
+        .with_interval(Duration::from_secs(5))
+        .with_retries(3);
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
     socket.set_tcp_keepalive(&keepalive)?;
     socket.set_tcp_user_timeout(Some(Duration::from_millis(UNACKNOWLEDGED_MS_MAX)))
 }
 
-/// Limits the bytes that wait unsent in the kernel for a session's connection. Bytes in flight are not limited.
+/// Limits the bytes that wait unsent in the kernel for a session's connection. Bytes in flight are
+/// not limited.
 ///
-/// A write then completes when the link makes progress, and not only when a third of a large send buffer has drained.
+/// A write then completes when the link makes progress, and not only when a third of a large send
+/// buffer has drained.
 pub(super) fn limit_unsent(stream: &TcpStream) -> std::io::Result<()> {
     SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
-/// Connects to `address`, whose name is looked up anew each time. Each of its addresses gets an equal part of the handshake's time.
-pub(super) async fn connect(address: &Address, limits: &ConnectionLimits) -> Result<TcpStream, TransportError> {
+/// Connects to `address`, whose name is looked up anew each time. Each of its addresses gets an
+/// equal part of the handshake's time.
+pub(super) async fn connect(
+    address: &Address,
+    limits: &ConnectionLimits,
+) -> Result<TcpStream, TransportError> {
     let within = limits.handshake_timeout;
     let peer = address.to_string();
     let after_ms = cast::millis(within);
     let timed_out = || TransportError::TimedOut { peer: peer.clone(), after_ms };
-    let found = tokio::time::timeout(within, tokio::net::lookup_host((address.host(), address.port()))).await;
+    let found =
+        tokio::time::timeout(within, tokio::net::lookup_host((address.host(), address.port())))
+            .await;
     let found = found.map_err(|_| timed_out())?;
     let refuse = |source| TransportError::Address { address: address.clone(), source };
     let candidates: Vec<_> = found.map_err(refuse)?.collect();
     let share = within / cast::saturating::<u32>(candidates.len().max(1));
-    let mut failure = refuse(std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address"));
+    let mut failure =
+        refuse(std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address"));
     for candidate in candidates {
         failure = match tokio::time::timeout(share, TcpStream::connect(candidate)).await {
             Ok(Ok(stream)) => match tune(&stream, &limits.congestion) {
                 Ok(()) => return Ok(stream),
-                Err(error) => TransportError::Closed { peer: peer.clone(), cause: error.to_string() },
+                Err(error) => {
+                    TransportError::Closed { peer: peer.clone(), cause: error.to_string() }
+                }
             },
-            Ok(Err(error)) => TransportError::Closed { peer: peer.clone(), cause: error.to_string() },
+            Ok(Err(error)) => {
+                TransportError::Closed { peer: peer.clone(), cause: error.to_string() }
+            }
             Err(_) => timed_out(),
         };
     }
@@ -143,13 +168,17 @@ pub(super) struct Called(OnceLock<SocketAddr>);
 impl Called {
     /// Notes the other end of `stream`.
     pub(super) fn reached(&self, stream: &TcpStream) -> Result<SocketAddr, TransportError> {
-        let gone = |error: std::io::Error| TransportError::Closed { peer: "a master".into(), cause: error.to_string() };
+        let gone = |error: std::io::Error| TransportError::Closed {
+            peer: "a master".into(),
+            cause: error.to_string(),
+        };
         let peer = stream.peer_addr().map_err(gone)?;
         Ok(*self.0.get_or_init(|| peer))
     }
 }
 
-/// Waits for a call to `address`, but not longer than `within`; a master that was reached and takes longer is noted.
+/// Waits for a call to `address`, but not longer than `within`; a master that was reached and takes
+/// longer is noted.
 pub(super) async fn in_time<T>(
     address: &Address,
     within: Duration,

@@ -1,4 +1,5 @@
-//! The one connection between PUB and the ZMTP proxy of the fan-out, and the queue of every subscriber behind it.
+//! The one connection between PUB and the ZMTP proxy of the fan-out, and the queue of every
+//! subscriber behind it.
 //!
 //! ```text
 //!   PUB ─ unix ─▶ reader ─┬─▶ queue ─▶ subscriber task ─▶ TCP
@@ -6,8 +7,9 @@
 //!                         └─▶ …
 //! ```
 //!
-//! **Invariants.** A registered subscriber gets every frame that the PUB reader reads from then on, in order, or is disconnected. The
-//! reader never waits: a queue that is not drained reaches its bound and is closed. The total of all queues is bounded, too.
+//! **Invariants.** A registered subscriber gets every frame that the PUB reader reads from then on,
+//! in order, or is disconnected. The reader never waits: a queue that is not drained reaches its
+//! bound and is closed. The total of all queues is bounded, too.
 
 use super::frame::message;
 use super::inner;
@@ -20,19 +22,21 @@ use parking_lot::Mutex;
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
 use std::collections::{HashMap, VecDeque};
 use std::io::{ErrorKind, IoSlice};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-/// Most bytes that wait for all subscribers together. Above it, a subscriber with more than an equal share is cut: a thousand
-/// stuck subscribers must not take the memory of a master. Counted as if each held its own copy, so it is never too little.
+/// Most bytes that wait for all subscribers together. Above it, a subscriber with more than an
+/// equal share is cut: a thousand stuck subscribers must not take the memory of a master. Counted
+/// as if each held its own copy, so it is never too little.
 const WAITING_BYTES_MAX: usize = 512 * FANOUT_FRAME_BYTES_MAX;
 
 /// Frames that one write takes from a queue.
 const WRITE_SLICES: usize = 16;
 
-/// Shorter frames are copied out of the buffer that they were read into, which they would keep whole.
+/// Shorter frames are copied out of the buffer that they were read into, which they would keep
+/// whole.
 const FRAME_COPIED_BYTES: usize = 2048;
 
 /// Why the PUB reader closed a queue.
@@ -101,7 +105,8 @@ impl Subscribers {
         self.queues.lock().len()
     }
 
-    /// Registers a new queue that starts with an empty message: a subscriber that reads it has missed nothing since.
+    /// Registers a new queue that starts with an empty message: a subscriber that reads it has
+    /// missed nothing since.
     pub(super) fn join(hub: &Arc<Hub>) -> Registration {
         let subscriber = Arc::new(SubscriberQueue::default());
         let welcome = message(&[]);
@@ -137,7 +142,8 @@ impl Subscribers {
         }
     }
 
-    /// A frame is or may be missing: disconnects all subscribers, so that they catch up over their sessions.
+    /// A frame is or may be missing: disconnects all subscribers, so that they catch up over their
+    /// sessions.
     fn cut_all(&self) {
         for subscriber in self.queues.lock().values() {
             let mut queue = subscriber.queue.lock();
@@ -175,7 +181,8 @@ impl Registration {
         if queue.frames.is_empty() {
             return Ok(WriteStatus { waits: false, written: queue.written, end: queue.end });
         }
-        let slices: Vec<_> = queue.frames.iter().take(WRITE_SLICES).map(|frame| IoSlice::new(frame)).collect();
+        let slices: Vec<_> =
+            queue.frames.iter().take(WRITE_SLICES).map(|frame| IoSlice::new(frame)).collect();
         let written = match outer.try_write_vectored(&slices) {
             Ok(written) => written,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
@@ -208,7 +215,8 @@ impl Drop for Registration {
     }
 }
 
-/// Connects to PUB, and carries frames to the queues until that connection ends, which it does with this process.
+/// Connects to PUB, and carries frames to the queues until that connection ends, which it does with
+/// this process.
 pub(super) async fn carry(hub: &Hub) -> StreamError {
     let error = match enter(hub).await {
         Ok((stream, ahead, newest)) => {
@@ -223,8 +231,9 @@ pub(super) async fn carry(hub: &Hub) -> StreamError {
     error
 }
 
-/// Subscribes to everything and waits for that to take effect: PUB handles subscriptions in order, so after a probe the reader gets
-/// every frame. Returns the number of the newest frame before the probe.
+/// Subscribes to everything and waits for that to take effect: PUB handles subscriptions in order,
+/// so after a probe the reader gets every frame. Returns the number of the newest frame before the
+/// probe.
 async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u64), StreamError> {
     let (stream, ahead) = inner::enter(&hub.publisher, "SUB", &[], "PUB").await?;
     for topic in [DATA, PROBE] {
@@ -248,7 +257,11 @@ async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u6
 }
 
 /// Carries frames until something ends it.
-async fn distribute(hub: &Hub, frames: &mut FrameReader<'_, tokio::net::UnixStream>, mut newest: u64) -> StreamError {
+async fn distribute(
+    hub: &Hub,
+    frames: &mut FrameReader<'_, tokio::net::UnixStream>,
+    mut newest: u64,
+) -> StreamError {
     let mut header = None;
     loop {
         let frame = match frames.next().await {
@@ -266,7 +279,11 @@ async fn distribute(hub: &Hub, frames: &mut FrameReader<'_, tokio::net::UnixStre
             hub.subscribers.cut_all();
         }
         newest = number;
-        let raw = if frame.raw.len() < FRAME_COPIED_BYTES { Bytes::copy_from_slice(&frame.raw) } else { frame.raw };
+        let raw = if frame.raw.len() < FRAME_COPIED_BYTES {
+            Bytes::copy_from_slice(&frame.raw)
+        } else {
+            frame.raw
+        };
         hub.subscribers.distribute(&raw, &hub.limits);
     }
 }

@@ -1,17 +1,19 @@
-//! The fan-out (4505), the master's side: one PUB behind the ZMTP proxy, on a thread and a runtime of its own, so that a burst to
-//! thousands of subscribers delays nothing else.
+//! The fan-out (4505), the master's side: one PUB behind the ZMTP proxy, on a thread and a runtime
+//! of its own, so that a burst to thousands of subscribers delays nothing else.
 //!
 //! ```text
 //!   publish() ─ queue ─▶ conductor ─▶ PUB ─ unix ─▶ PUB reader ─▶ bounded queue ─▶ subscriber task ─▶ TCP   (last three per peer)
 //! ```
 //!
-//! PUB has one subscriber, the PUB reader. Behind the ZMTP proxy every frame goes out as two: a header of our own (`D` and the frame's
-//! number, or `P` for a probe), and the frame. The PUB reader strips the header. The number tells it that nothing was missed; a probe
-//! tells it that its subscription has come into force, because PUB itself never says so.
+//! PUB has one subscriber, the PUB reader. Behind the ZMTP proxy every frame goes out as two: a
+//! header of our own (`D` and the frame's number, or `P` for a probe), and the frame. The PUB
+//! reader strips the header. The number tells it that nothing was missed; a probe tells it that its
+//! subscription has come into force, because PUB itself never says so.
 //!
-//! **Invariants.** An admitted subscriber gets every frame from then on, in order, or is cut. The conductor bounds the bytes in flight
-//! between PUB and the PUB reader, which always reads: so PUB's own queue stays short, and a peer that does not drain fills only its
-//! own queue and is cut at that queue's bound.
+//! **Invariants.** An admitted subscriber gets every frame from then on, in order, or is cut. The
+//! conductor bounds the bytes in flight between PUB and the PUB reader, which always reads: so
+//! PUB's own queue stays short, and a peer that does not drain fills only its own queue and is cut
+//! at that queue's bound.
 
 use super::inner::PrivateDirectory;
 use super::limiter::ConnectionLimiter;
@@ -25,9 +27,9 @@ use saltern_wire::io::{Address, Capability, Fanout, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
 use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -41,8 +43,8 @@ pub(super) const DATA: u8 = b'D';
 /// First byte of a probe.
 pub(super) const PROBE: u8 = b'P';
 
-/// Most bytes of frames that wait to be published: a minute of the largest bursts. What does not fit is not published, and
-/// every subscriber is cut, so that each asks its session what it missed.
+/// Most bytes of frames that wait to be published: a minute of the largest bursts. What does not
+/// fit is not published, and every subscriber is cut, so that each asks its session what it missed.
 const QUEUE_BYTES_MAX: usize = 128 * FANOUT_FRAME_BYTES_MAX;
 
 /// Bytes under way between PUB and the PUB reader; a frame that is longer goes alone.
@@ -140,7 +142,10 @@ impl Fanout for ZmqFanout {
         let len = frame.len();
         if len > FANOUT_FRAME_BYTES_MAX || frame.is_empty() {
             count(&self.hub.violation_log.counters.unpublished);
-            tracing::error!(bytes = len, "a frame was not published: allowed are 1 to {FANOUT_FRAME_BYTES_MAX} bytes");
+            tracing::error!(
+                bytes = len,
+                "a frame was not published: allowed are 1 to {FANOUT_FRAME_BYTES_MAX} bytes"
+            );
             return;
         }
         let queued = self.hub.queued_bytes.fetch_add(len, Relaxed) + len;
@@ -213,7 +218,8 @@ pub(super) async fn fanout(
     });
     let (queue, frames) = mpsc::unbounded_channel();
     let stop = CancellationToken::new();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(refuse)?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(refuse)?;
     let (started, starting) = oneshot::channel();
     let stage = Stage { hub: hub.clone(), listener, private, frames, stop: stop.clone() };
     let thread = std::thread::Builder::new().name("saltern-fanout".into()).spawn(move || {
@@ -244,7 +250,8 @@ impl Stage {
         let Self { hub, listener, private, frames, stop } = self;
         let mut socket = PubSocket::new();
         let bound = socket.bind_listener(private).await.map_err(|error| error.to_string());
-        let listener = bound.and_then(|_| TcpListener::from_std(listener).map_err(|error| error.to_string()));
+        let listener =
+            bound.and_then(|_| TcpListener::from_std(listener).map_err(|error| error.to_string()));
         let listener = match listener {
             Ok(listener) => listener,
             Err(error) => {
@@ -254,12 +261,14 @@ impl Stage {
             }
         };
         let _ = started.send(Ok(()));
-        let limiter = ConnectionLimiter::new(hub.limits.clone(), hub.violation_log.clone(), hub.port);
+        let limiter =
+            ConnectionLimiter::new(hub.limits.clone(), hub.violation_log.clone(), hub.port);
         let entrance = hub.clone();
-        let accepting = proxy::accept(listener, limiter, stop.clone(), move |outer, peer, place| {
-            // Ends with its connection, or with the runtime.
-            tokio::spawn(subscriber_task::serve(entrance.clone(), outer, peer, place));
-        });
+        let accepting =
+            proxy::accept(listener, limiter, stop.clone(), move |outer, peer, place| {
+                // Ends with its connection, or with the runtime.
+                tokio::spawn(subscriber_task::serve(entrance.clone(), outer, peer, place));
+            });
         tokio::select! {
             () = accepting => {}
             () = conduct(&hub, socket, frames) => {}
@@ -278,7 +287,8 @@ async fn keep_reading(hub: &Hub) {
     }
 }
 
-/// Numbers frames and gives them to PUB, no faster than the PUB reader takes them; probes while the PUB reader waits.
+/// Numbers frames and gives them to PUB, no faster than the PUB reader takes them; probes while the
+/// PUB reader waits.
 async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedReceiver<Bytes>) {
     let mut probing = tokio::time::interval(PROBE_INTERVAL);
     probing.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -1,4 +1,5 @@
-//! Carries the messages of one session between its TCP connection and the zeromq socket behind the ZMTP proxy, both ways.
+//! Carries the messages of one session between its TCP connection and the zeromq socket behind the
+//! ZMTP proxy, both ways.
 //!
 //! ```text
 //!   LinkSender ─ window ─▶ zeromq ─▶ unix ─▶ relay ─▶ TCP        window opens as bytes are written to TCP
@@ -6,8 +7,9 @@
 //!                                       └ all sessions share one stream ([`super::mux`])
 //! ```
 //!
-//! **Invariants.** Both windows are counted in bytes and cover everything between the ends, so zeromq's unbounded queues
-//! never hold more than a window. The socket behind learns of the end by a control message that comes after every message.
+//! **Invariants.** Both windows are counted in bytes and cover everything between the ends, so
+//! zeromq's unbounded queues never hold more than a window. The socket behind learns of the end by
+//! a control message that comes after every message.
 
 use super::frame::{FrameError, control, pong};
 use super::limiter::Permit;
@@ -26,8 +28,9 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// Bytes between a link's end and its TCP socket, in one direction: four of the largest messages, and small enough for
-/// thousands of sessions. Bytes in flight on the network do not count, so this does not limit a long link.
+/// Bytes between a link's end and its TCP socket, in one direction: four of the largest messages,
+/// and small enough for thousands of sessions. Bytes in flight on the network do not count, so this
+/// does not limit a long link.
 const WINDOW_BYTES: u32 = 256 * 1024;
 
 /// Counted for each message beside its bytes, so that empty messages are bounded as well.
@@ -39,7 +42,8 @@ const LINGER: Duration = Duration::from_secs(2);
 /// Messages that a master sends before its minion has proved itself: its answer in the handshake.
 const SENT_UNPROVEN: u32 = 1;
 
-/// Heartbeats that wait for their answer. A peer that sends more before it reads gets no answer to the rest.
+/// Heartbeats that wait for their answer. A peer that sends more before it reads gets no answer to
+/// the rest.
 const HEARTBEATS_WAITING_MAX: usize = 4;
 
 /// Control: the connection stands.
@@ -145,8 +149,8 @@ impl Drop for LinkGuard {
     }
 }
 
-/// The receiving end of a connection: what the socket behind was told by its relay. The queue is unbounded in messages and bounded by
-/// the flow's window in bytes.
+/// The receiving end of a connection: what the socket behind was told by its relay. The queue is
+/// unbounded in messages and bounded by the flow's window in bytes.
 pub(super) struct Inbox {
     pub(super) flow: Arc<Flow>,
     pub(super) queue: mpsc::UnboundedReceiver<Bytes>,
@@ -191,14 +195,21 @@ pub(super) async fn relay(streams: Streams, connection: Connection, violation_lo
     let Connection { flow, place, peer, port, limits } = connection;
     let (heartbeats, answers) = mpsc::channel(HEARTBEATS_WAITING_MAX);
     let cut = place.as_ref().map(Permit::cut);
-    let first_bytes_max = if place.is_some() { limits.unproven_frame_bytes_max } else { NOISE_MESSAGE_BYTES_MAX };
+    let first_bytes_max =
+        if place.is_some() { limits.unproven_frame_bytes_max } else { NOISE_MESSAGE_BYTES_MAX };
     if place.is_none() {
         flow.proven.cancel();
     }
     let reason = {
         let outer_reader = FrameReader::resume(&outer, outer_ahead, first_bytes_max);
         let stall_timeout = limits.stall_timeout;
-        let ways_out = WayOut { outer: &outer, place, flow: &flow, stall_timeout, violation_log: &violation_log };
+        let ways_out = WayOut {
+            outer: &outer,
+            place,
+            flow: &flow,
+            stall_timeout,
+            violation_log: &violation_log,
+        };
         tokio::select! {
             reason = inbound(outer_reader, inward, (&flow, limits.handshake_timeout), heartbeats) => reason,
             reason = outbound(outward, ways_out, answers) => reason,
@@ -217,9 +228,9 @@ pub(super) async fn relay(streams: Streams, connection: Connection, violation_lo
 
 /// From TCP to the socket behind.
 ///
-/// A minion that has done its part of the handshake may send what waits for a master at once, before the master has answered
-/// and thereby said that it is proven. Its large frame is left where it is until then; a stranger's is refused for its size
-/// when `patience` is over, and never read.
+/// A minion that has done its part of the handshake may send what waits for a master at once,
+/// before the master has answered and thereby said that it is proven. Its large frame is left where
+/// it is until then; a stranger's is refused for its size when `patience` is over, and never read.
 async fn inbound(
     mut reader: FrameReader<'_, TcpStream>,
     inward: MuxSender<'_>,
@@ -240,7 +251,8 @@ async fn inbound(
                 }
                 frame = reader.next() => match frame {
                     Err(StreamError::Frame(FrameError::Large { len, .. })) if !proven && len <= NOISE_MESSAGE_BYTES_MAX as u64 => {
-                        // Nothing of the frame was taken: it is looked at again when the limit is another one.
+                        // Nothing of the frame was taken: it is looked at again when the limit is
+                        // another one.
                         if tokio::time::timeout(patience, flow.proven.cancelled()).await.is_err() {
                             break frame;
                         }

@@ -1,14 +1,15 @@
 //! Sessions (4506), the master's side: one ROUTER behind the ZMTP proxy.
 //!
-//! The ZMTP proxy gives every connection a number, which stands in front of each message between ZMTP proxy and ROUTER ([`super::mux`]): one
-//! TCP connection is one number is one [`Link`]; none is ever used again. A control message from the ZMTP proxy opens and closes it.
+//! The ZMTP proxy gives every connection a number, which stands in front of each message between
+//! ZMTP proxy and ROUTER ([`super::mux`]): one TCP connection is one number is one [`Link`]; none
+//! is ever used again. A control message from the ZMTP proxy opens and closes it.
 
 use super::frame::READY_BYTES_MAX;
-use super::proxy;
 use super::inner::{self, PrivateDirectory};
 use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::ConnectionLimits;
 use super::mux::{Mux, Number, own};
+use super::proxy;
 use super::relay::{CLOSED, Connection, Flow, Inbox, LinkGuard, OPENED, Streams, relay};
 use super::stream::{FrameReader, shake_hands};
 use super::violation::{CutReason, ViolationLog};
@@ -17,12 +18,14 @@ use parking_lot::Mutex;
 use saltern_wire::io::{Address, Link, LinkSender, Listener, TransportError};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use zeromq::{RouterRecvHalf, RouterSendHalf, RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage};
+use zeromq::{
+    RouterRecvHalf, RouterSendHalf, RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage,
+};
 
 /// Identity of the ZMTP proxy at the ROUTER.
 const PROXY: &[u8] = b"gate";
@@ -82,7 +85,8 @@ impl Entrance {
 
     /// The stranger's handshake.
     async fn admit(&self, outer: TcpStream, number: Number) -> Result<Streams, CutReason> {
-        proxy::tune(&outer, &self.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
+        proxy::tune(&outer, &self.limits.congestion)
+            .map_err(|error| CutReason::Failed(error.into()))?;
         proxy::limit_unsent(&outer).map_err(|error| CutReason::Failed(error.into()))?;
         let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
         shake_hands(&mut reader, "ROUTER", &[], "DEALER").await?;
@@ -103,7 +107,10 @@ struct SessionListener {
 #[async_trait::async_trait]
 impl Listener for SessionListener {
     async fn accept(&mut self) -> Result<Link, TransportError> {
-        let gone = || TransportError::Closed { peer: self.address.to_string(), cause: "the listener is gone".into() };
+        let gone = || TransportError::Closed {
+            peer: self.address.to_string(),
+            cause: "the listener is gone".into(),
+        };
         self.links.recv().await.ok_or_else(gone)
     }
 
@@ -130,10 +137,14 @@ pub(super) async fn listen(
     let listener = TcpListener::from_std(port.try_clone().map_err(refuse)?).map_err(refuse)?;
     let (private, router) = dir.listen().map_err(refuse)?;
     let mut socket = RouterSocket::new();
-    socket.bind_listener(private).await.map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
+    socket
+        .bind_listener(private)
+        .await
+        .map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
     // It ends with the ROUTER, which ends with its last link.
     let entered = inner::enter(&router, "DEALER", PROXY, "ROUTER").await;
-    let (stream, ahead) = entered.map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
+    let (stream, ahead) =
+        entered.map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
     let mux = Mux::new(stream, ahead);
     let closing = CancellationToken::new();
     let (accepted, links) = mpsc::channel(limits.connections_max.clamp(1, 1 << 16));
@@ -156,7 +167,8 @@ pub(super) async fn listen(
     Ok(Box::new(SessionListener { address, links, port, _closing: serving.drop_guard() }))
 }
 
-/// The ROUTER's loop: opens and closes links, and gives each its messages. Ends with the last link after `closing`.
+/// The ROUTER's loop: opens and closes links, and gives each its messages. Ends with the last link
+/// after `closing`.
 async fn route(
     sender: RouterSendHalf,
     mut receiver: RouterRecvHalf,
@@ -183,7 +195,8 @@ async fn route(
         match frames.as_slice() {
             [_, from, body] => {
                 let link = number(from).and_then(|number| links.get(&number));
-                // A link whose receiver is dropped is about to be closed; its messages are discarded.
+                // A link whose receiver is dropped is about to be closed; its messages are
+                // discarded.
                 let _ = link.map(|link| link.send(own(body)));
             }
             [proxy, from, _, sign] => {
@@ -204,7 +217,10 @@ async fn route(
                     links.remove(&number);
                 }
             }
-            _ => tracing::error!(frames = frames.len(), "the session socket gave a message of a wrong shape"),
+            _ => tracing::error!(
+                frames = frames.len(),
+                "the session socket gave a message of a wrong shape"
+            ),
         }
     }
 }
@@ -218,7 +234,12 @@ fn routed_link(
 ) -> Link {
     let guard = Arc::new(LinkGuard(flow.clone()));
     Link {
-        sender: Box::new(RoutedSender { flow: flow.clone(), routing_id, router, _guard: guard.clone() }),
+        sender: Box::new(RoutedSender {
+            flow: flow.clone(),
+            routing_id,
+            router,
+            _guard: guard.clone(),
+        }),
         receiver: Box::new(Inbox { flow: flow.clone(), queue, _guard: guard }),
         peer: flow.peer.clone(),
     }

@@ -1,10 +1,13 @@
-//! The sockets of the dialling side: one DEALER for all its sessions, and one SUB for all its subscriptions.
+//! The sockets of the dialling side: one DEALER for all its sessions, and one SUB for all its
+//! subscriptions.
 //!
-//! A minion has three connections, and a swarm thousands in one process. They are numbered as a master's are, and share one stream to
-//! their socket ([`super::mux`]): what comes for many at one time is read and written at once.
+//! A minion has three connections, and a swarm thousands in one process. They are numbered as a
+//! master's are, and share one stream to their socket ([`super::mux`]): what comes for many at one
+//! time is read and written at once.
 //!
-//! **Invariants.** A socket is opened for the first connection that needs it, and ends with the transport and its last connection. One
-//! that broke ends its connections; the next one gets a new socket. What waits for a connection is bounded by its own window.
+//! **Invariants.** A socket is opened for the first connection that needs it, and ends with the
+//! transport and its last connection. One that broke ends its connections; the next one gets a new
+//! socket. What waits for a connection is bounded by its own window.
 
 use super::frame::{READY_BYTES_MAX, control};
 use super::inner::{self, PrivateDirectory};
@@ -17,8 +20,8 @@ use futures::future::{BoxFuture, Shared as Awaited};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::io::Error;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use zeromq::{DealerSendHalf, DealerSocket, Socket, SocketRecv, SocketSend, SubSocket, ZmqMessage};
@@ -32,12 +35,15 @@ impl Inboxes {
         self.0.lock()
     }
 
-    /// Hands over what the ZMTP proxy says: a connection's number, and its message or the sign that nothing more will come.
+    /// Hands over what the ZMTP proxy says: a connection's number, and its message or the sign that
+    /// nothing more will come.
     fn deliver(&self, frames: &[Bytes]) {
         let number = |frame: &Bytes| frame.as_ref().try_into().ok().map(Number::from_be_bytes);
         match frames {
             [from, message] => {
-                if let Some(inbox) = number(from).and_then(|number| self.lock().get(&number).cloned()) {
+                if let Some(inbox) =
+                    number(from).and_then(|number| self.lock().get(&number).cloned())
+                {
                     // Messages for a dropped link are discarded.
                     let _ = inbox.send(own(message));
                 }
@@ -84,7 +90,8 @@ impl<S> Shared<S> {
     }
 }
 
-/// Tells all connections that a socket is not served any more, also if its task ends in another way than by returning.
+/// Tells all connections that a socket is not served any more, also if its task ends in another way
+/// than by returning.
 struct Served {
     inboxes: Arc<Inboxes>,
     over: CancellationToken,
@@ -112,8 +119,8 @@ async fn serve(mut receiver: impl SocketRecv, served: Served, end: CancellationT
     }
 }
 
-/// A queue to the task that owns the DEALER's sending half. A lock would pass to the next waiter, and a swarm's frozen minion would
-/// never release it. The windows of the sessions bound the queue.
+/// A queue to the task that owns the DEALER's sending half. A lock would pass to the next waiter,
+/// and a swarm's frozen minion would never release it. The windows of the sessions bound the queue.
 pub(super) struct Dealer(mpsc::UnboundedSender<ZmqMessage>);
 
 impl Dealer {
@@ -140,7 +147,8 @@ impl Shared<Dealer> {
     }
 }
 
-/// A socket, or why there is none. Opened by a task of its own: the caller may be frozen or give up.
+/// A socket, or why there is none. Opened by a task of its own: the caller may be frozen or give
+/// up.
 type Opening<S> = Awaited<BoxFuture<'static, Result<Arc<Shared<S>>, String>>>;
 
 /// A socket that is opened when it is needed.
@@ -176,13 +184,16 @@ where
     F: Future<Output = std::io::Result<Arc<Shared<S>>>> + Send + 'static,
 {
     let mut place = place.lock();
-    let is_over =
-        |opened: &Result<Arc<Shared<S>>, _>| opened.as_ref().map_or(true, |socket| socket.mux.over().is_cancelled());
+    let is_over = |opened: &Result<Arc<Shared<S>>, _>| {
+        opened.as_ref().map_or(true, |socket| socket.mux.over().is_cancelled())
+    };
     match &*place {
         Some(opening) if !opening.peek().is_some_and(is_over) => opening.clone(),
         _ => {
             let task = tokio::spawn(open());
-            let opening = async move { task.await.map_err(Error::other).flatten().map_err(|error| error.to_string()) };
+            let opening = async move {
+                task.await.map_err(Error::other).flatten().map_err(|error| error.to_string())
+            };
             place.insert(opening.boxed().shared()).clone()
         }
     }
@@ -192,7 +203,8 @@ async fn open_dealer(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shared<D
     let (private, path) = dir.listen()?;
     let mut socket = DealerSocket::new();
     socket.bind_listener(private).await.map_err(Error::other)?;
-    let (stream, ahead) = inner::enter(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
+    let (stream, ahead) =
+        inner::enter(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
     // A message that comes through shows that the socket has taken the connection.
     write_all(&stream, &mut control(OPENED)).await.map_err(Error::other)?;
     socket.recv().await.map_err(Error::other)?;
@@ -209,7 +221,8 @@ async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shar
     socket.subscribe("").await.map_err(Error::other)?;
     socket.bind_listener(private).await.map_err(Error::other)?;
     let (stream, ahead) = inner::enter(&path, "PUB", &[], "SUB").await.map_err(Error::other)?;
-    // Its subscription shows that the socket has taken the connection; it goes no further than this.
+    // Its subscription shows that the socket has taken the connection; it goes no further than
+    // this.
     let mut reader = FrameReader::resume(&stream, ahead, READY_BYTES_MAX);
     reader.next().await.map_err(Error::other)?;
     let ahead = reader.into_buffer();
@@ -244,7 +257,11 @@ mod tests {
         assert_eq!(next(&mut first).await.as_deref(), Some(b"a".as_slice()));
         assert_eq!(next(&mut first).await.as_deref(), Some(b"c".as_slice()));
         assert_eq!(next(&mut first).await, None, "nothing comes after its end");
-        assert_eq!(next(&mut second).await.as_deref(), Some(b"b".as_slice()), "the other one goes on");
+        assert_eq!(
+            next(&mut second).await.as_deref(),
+            Some(b"b".as_slice()),
+            "the other one goes on"
+        );
     }
 
     #[tokio::test]

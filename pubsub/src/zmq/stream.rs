@@ -1,7 +1,9 @@
-//! Frames over a TCP or a unix stream, read and written through a shared reference, so that one task does both.
+//! Frames over a TCP or a unix stream, read and written through a shared reference, so that one
+//! task does both.
 
 use super::frame::{
-    Frame, FrameError, GREETING_BYTES, check_greeting, check_ready, greeting, missing, ready, take_frame,
+    Frame, FrameError, GREETING_BYTES, check_greeting, check_ready, greeting, missing, ready,
+    take_frame,
 };
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -10,8 +12,9 @@ use std::io::{Error, ErrorKind, IoSlice};
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
-/// Least and most bytes that are reserved for one read. A stranger's announced length is believed as it arrives, not before. Most
-/// frames fit into the least, which is little enough for the system's allocator to keep at hand.
+/// Least and most bytes that are reserved for one read. A stranger's announced length is believed
+/// as it arrives, not before. Most frames fit into the least, which is little enough for the
+/// system's allocator to keep at hand.
 const READ_BYTES: std::ops::Range<usize> = 1_000..32 * 1024;
 
 /// A stream socket.
@@ -41,8 +44,13 @@ macro_rules! stream {
                 let outcome = self.try_io(Interest::READABLE, || {
                     let len = self.try_read_buf(buffer)?;
                     taken = Some(len);
-                    // There was room for more: nothing is left. Said this way, the next look does not ask the system again.
-                    if (1..room).contains(&len) { Err(ErrorKind::WouldBlock.into()) } else { Ok(()) }
+                    // There was room for more: nothing is left. Said this way, the next look does
+                    // not ask the system again.
+                    if (1..room).contains(&len) {
+                        Err(ErrorKind::WouldBlock.into())
+                    } else {
+                        Ok(())
+                    }
                 });
                 taken.map_or_else(|| Err(outcome.err().unwrap_or(ErrorKind::WouldBlock.into())), Ok)
             }
@@ -108,8 +116,12 @@ impl<'a, S: Stream> FrameReader<'a, S> {
         self.next_with_progress(|_| {}).await
     }
 
-    /// Returns the next frame, and tells `progress` how many of its bytes have arrived before each wait. Cancel safe.
-    pub(super) async fn next_with_progress(&mut self, progress: impl Fn(usize)) -> Result<Frame, StreamError> {
+    /// Returns the next frame, and tells `progress` how many of its bytes have arrived before each
+    /// wait. Cancel safe.
+    pub(super) async fn next_with_progress(
+        &mut self,
+        progress: impl Fn(usize),
+    ) -> Result<Frame, StreamError> {
         loop {
             if let Some(frame) = take_frame(&mut self.buffer, self.body_bytes_max)? {
                 return Ok(frame);
@@ -151,7 +163,8 @@ impl<'a, S: Stream> FrameReader<'a, S> {
     }
 }
 
-/// Writes all of `bytes`, which keeps what is not written yet: a write that was given up may be taken up again.
+/// Writes all of `bytes`, which keeps what is not written yet: a write that was given up may be
+/// taken up again.
 pub(super) async fn write_all<S: Stream>(stream: &S, bytes: &mut Bytes) -> Result<(), StreamError> {
     while !bytes.is_empty() {
         tokio::task::consume_budget().await;
@@ -169,10 +182,14 @@ pub(super) async fn write_all<S: Stream>(stream: &S, bytes: &mut Bytes) -> Resul
 const WRITE_SLICES: usize = 128;
 
 /// Writes what the other side takes now of the first `pieces`, and removes that.
-pub(super) async fn write_some<S: Stream>(stream: &S, pieces: &mut VecDeque<Bytes>) -> Result<(), StreamError> {
+pub(super) async fn write_some<S: Stream>(
+    stream: &S,
+    pieces: &mut VecDeque<Bytes>,
+) -> Result<(), StreamError> {
     tokio::task::consume_budget().await;
     stream.writable().await?;
-    let slices: Vec<_> = pieces.iter().take(WRITE_SLICES).map(|piece| IoSlice::new(piece)).collect();
+    let slices: Vec<_> =
+        pieces.iter().take(WRITE_SLICES).map(|piece| IoSlice::new(piece)).collect();
     let mut written = match stream.try_write(&slices) {
         Ok(written) => written,
         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
@@ -189,8 +206,8 @@ pub(super) async fn write_some<S: Stream>(stream: &S, pieces: &mut VecDeque<Byte
     Ok(())
 }
 
-/// Greets and makes ready: this side is a socket of type `ours` (with `identity`), the other has to be of type `theirs` and
-/// without identity.
+/// Greets and makes ready: this side is a socket of type `ours` (with `identity`), the other has to
+/// be of type `theirs` and without identity.
 pub(super) async fn shake_hands<S: Stream>(
     reader: &mut FrameReader<'_, S>,
     ours: &'static str,

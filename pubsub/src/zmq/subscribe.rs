@@ -1,12 +1,14 @@
-//! A subscription (4505), the minion's side: all of them over one SUB ([`super::shared`]), each a connection of its own behind the ZMTP proxy.
+//! A subscription (4505), the minion's side: all of them over one SUB ([`super::shared`]), each a
+//! connection of its own behind the ZMTP proxy.
 //!
-//! The SUB subscribes to everything; the ZMTP proxy keeps that to itself and shows the master the capability instead. The
-//! subscription is established when the master's ZMTP proxy says so with an empty frame.
+//! The SUB subscribes to everything; the ZMTP proxy keeps that to itself and shows the master the
+//! capability instead. The subscription is established when the master's ZMTP proxy says so with an
+//! empty frame.
 
 use super::frame::{FrameError, READY_BYTES_MAX, control, message};
-use super::proxy::{self, Called};
 use super::limits::ConnectionLimits;
 use super::mux::{MuxSender, Number};
+use super::proxy::{self, Called};
 use super::relay::{CLOSED, Flow, Inbox, LinkGuard};
 use super::shared::{Shared, Sockets};
 use super::stream::{FrameReader, StreamError, shake_hands, write_all};
@@ -43,8 +45,10 @@ async fn open(
     limits: &ConnectionLimits,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let peer = address.to_string();
-    let closed =
-        |cause: &dyn std::fmt::Display| TransportError::Closed { peer: peer.clone(), cause: cause.to_string() };
+    let closed = |cause: &dyn std::fmt::Display| TransportError::Closed {
+        peer: peer.clone(),
+        cause: cause.to_string(),
+    };
     let outer = proxy::connect(address, limits).await?;
     let master = called.reached(&outer)?;
     let blame = |error: StreamError| {
@@ -62,7 +66,10 @@ async fn open(
     let welcome = match reader.next().await {
         Ok(welcome) => welcome,
         Err(StreamError::Closed) => {
-            return Err(closed(&"the ZMTP proxy closed it: the capability is unknown or used, or another master answered"));
+            return Err(closed(
+                &"the ZMTP proxy closed it: the capability is unknown or used, \
+                  or another master answered",
+            ));
         }
         Err(error) => {
             let refused = closed(&error);
@@ -79,13 +86,20 @@ async fn open(
     let socket = sockets.subscriber().await.map_err(|error| closed(&error))?;
     let (number, queue) = socket.connection();
     let flow = Flow::new(peer.clone());
-    tokio::spawn(relay((outer, outer_ahead), (socket, number), flow.clone(), violation_log.clone(), master));
+    tokio::spawn(relay(
+        (outer, outer_ahead),
+        (socket, number),
+        flow.clone(),
+        violation_log.clone(),
+        master,
+    ));
     let guard = Arc::new(LinkGuard(flow.clone()));
     Ok(Box::new(Inbox { flow, queue, _guard: guard }))
 }
 
-/// Carries frames from the master to the SUB until either end is gone. One whose frames are not taken stops the reading from TCP, and
-/// then the master cuts this subscriber off: that is the bound.
+/// Carries frames from the master to the SUB until either end is gone. One whose frames are not
+/// taken stops the reading from TCP, and then the master cuts this subscriber off: that is the
+/// bound.
 async fn relay(
     (outer, ahead): (TcpStream, BytesMut),
     (socket, number): (Arc<Shared<()>>, Number),
@@ -107,14 +121,20 @@ async fn relay(
     flow.dropped().await;
 }
 
-async fn carry(mut frames: FrameReader<'_, TcpStream>, inward: MuxSender<'_>, flow: &Flow) -> CutReason {
+async fn carry(
+    mut frames: FrameReader<'_, TcpStream>,
+    inward: MuxSender<'_>,
+    flow: &Flow,
+) -> CutReason {
     loop {
         let frame = match frames.next_with_progress(|bytes| flow.set_partial_bytes(bytes)).await {
             Ok(frame) => frame,
             Err(error) => return error.into(),
         };
         let frame = match frame.whole_message() {
-            Ok(frame) if frame.body().is_empty() => return StreamError::from(FrameError::Command).into(),
+            Ok(frame) if frame.body().is_empty() => {
+                return StreamError::from(FrameError::Command).into();
+            }
             Ok(frame) => frame,
             Err(error) => return StreamError::from(error).into(),
         };

@@ -1,8 +1,9 @@
-//! One subscriber's connection at the fan-out's ZMTP proxy: lets it in on a capability, and carries frames to it from its queue.
+//! One subscriber's connection at the fan-out's ZMTP proxy: lets it in on a capability, and carries
+//! frames to it from its queue.
 
 use super::frame::{FrameError, READY_BYTES_MAX};
-use super::proxy;
 use super::limiter::Permit;
+use super::proxy;
 use super::pub_reader::{QueueEnd, Registration, Subscribers};
 use super::publish::Hub;
 use super::stream::{FrameReader, StreamError, shake_hands};

@@ -1,8 +1,10 @@
-//! Connections that the ZMTP proxy refused or cut: counters by reason, and a small table that names the offenders.
+//! Connections that the ZMTP proxy refused or cut: counters by reason, and a small table that names
+//! the offenders.
 //!
-//! **Invariants.** Whatever strangers do, this costs a fixed amount of memory and a few log lines a second: the table has
-//! [`OFFENDERS_MAX`] rows, and a new offender takes the place of the one with the fewest violations, so that those who matter
-//! stay. What has no row is still counted among the others.
+//! **Invariants.** Whatever strangers do, this costs a fixed amount of memory and a few log lines a
+//! second: the table has [`OFFENDERS_MAX`] rows, and a new offender takes the place of the one with
+//! the fewest violations, so that those who matter stay. What has no row is still counted among the
+//! others.
 
 use super::frame::FrameError;
 use super::stream::StreamError;
@@ -10,10 +12,11 @@ use crate::clock::SystemClock;
 use parking_lot::Mutex;
 use saltern_wire::io::Clock;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Rows of the table: more than an operator reads, few enough to be looked through for every violation.
+/// Rows of the table: more than an operator reads, few enough to be looked through for every
+/// violation.
 pub const OFFENDERS_MAX: usize = 64;
 
 /// Log lines about violations in one second.
@@ -62,7 +65,8 @@ counters! {
     bad_frame,
     /// Cut: no capability, an unknown or a used one.
     bad_capability,
-    /// Cut: a well-formed capability that is not valid here. Behind a load balancer it is usually another master's.
+    /// Cut: a well-formed capability that is not valid here. Behind a load balancer it is usually
+    /// another master's.
     misrouted,
     /// Heartbeats that were answered.
     heartbeats,
@@ -118,7 +122,10 @@ impl From<StreamError> for CutReason {
 
 impl CutReason {
     /// Its counter, and the counter's name if the other side is to blame.
-    fn entry<'a>(&self, counters: &'a ProxyCounters) -> Option<(&'a AtomicU64, Option<&'static str>)> {
+    fn entry<'a>(
+        &self,
+        counters: &'a ProxyCounters,
+    ) -> Option<(&'a AtomicU64, Option<&'static str>)> {
         let (counter, blame) = match self {
             Self::Stream(StreamError::Closed | StreamError::Io(_)) => (&counters.closed, None),
             Self::Stream(StreamError::Frame(error)) => match error {
@@ -164,7 +171,13 @@ impl ViolationLog {
     }
 
     /// Counts a connection that the limiter refused.
-    pub(super) fn refused(&self, peer: IpAddr, port: u16, counter: &AtomicU64, reason: &'static str) {
+    pub(super) fn refused(
+        &self,
+        peer: IpAddr,
+        port: u16,
+        counter: &AtomicU64,
+        reason: &'static str,
+    ) {
         count(counter);
         self.violations.note(peer, port, reason);
     }
@@ -219,7 +232,8 @@ pub struct Violations {
 }
 
 impl Violations {
-    /// Notes one violation of `address` at `port`. `reason` is one of a fixed few words: it becomes a label of metrics.
+    /// Notes one violation of `address` at `port`. `reason` is one of a fixed few words: it becomes
+    /// a label of metrics.
     pub fn note(&self, address: IpAddr, port: u16, reason: &'static str) {
         let second = self.clock.monotonic().as_secs();
         let mut table = self.table.lock();
@@ -239,7 +253,8 @@ impl Violations {
 
     /// The worst offenders since the start, the most frequent first.
     pub fn top(&self) -> Vec<Violation> {
-        let mut violations: Vec<_> = self.table.lock().rows.iter().map(|row| row.violation.clone()).collect();
+        let mut violations: Vec<_> =
+            self.table.lock().rows.iter().map(|row| row.violation.clone()).collect();
         violations.sort_by_key(|violation| std::cmp::Reverse(violation.count));
         violations
     }
@@ -250,7 +265,8 @@ impl Violations {
         let mut news = News { violations: Vec::new(), others: table.others - table.others_told };
         table.others_told = table.others;
         for row in table.rows.iter_mut().filter(|row| row.violation.count > row.told) {
-            news.violations.push(Violation { count: row.violation.count - row.told, ..row.violation.clone() });
+            news.violations
+                .push(Violation { count: row.violation.count - row.told, ..row.violation.clone() });
             row.told = row.violation.count;
         }
         news.violations.sort_by_key(|violation| std::cmp::Reverse(violation.count));
@@ -262,14 +278,16 @@ impl Table {
     /// Adds one and says how many it makes.
     fn add(&mut self, address: IpAddr, port: u16, reason: &'static str) -> u64 {
         let same = |row: &&mut Row| {
-            (row.violation.address, row.violation.port, row.violation.reason) == (address, port, reason)
+            (row.violation.address, row.violation.port, row.violation.reason)
+                == (address, port, reason)
         };
         if let Some(row) = self.rows.iter_mut().find(same) {
             row.violation.count += 1;
             return row.violation.count;
         }
         if self.rows.len() == OFFENDERS_MAX
-            && let Some(least) = (0..self.rows.len()).min_by_key(|at| self.rows[*at].violation.count)
+            && let Some(least) =
+                (0..self.rows.len()).min_by_key(|at| self.rows[*at].violation.count)
         {
             let row = self.rows.swap_remove(least);
             self.others += row.violation.count - row.told;
@@ -296,7 +314,8 @@ mod tests {
         }
         let top = violations.top();
         assert_eq!(top.len(), OFFENDERS_MAX);
-        let worst = Violation { address: address(7), port: 4505, reason: "oversized", count: 10_000 };
+        let worst =
+            Violation { address: address(7), port: 4505, reason: "oversized", count: 10_000 };
         assert_eq!(top[0], worst);
         let news = violations.take();
         let named: u64 = news.violations.iter().map(|violation| violation.count).sum();
@@ -321,6 +340,10 @@ mod tests {
             violations.note(address(1), 4506, "bad_frame");
         }
         let table = violations.table.lock();
-        assert!(table.unsaid >= 1000 - 2 * u64::from(LINES_PER_SECOND), "{} were not said", table.unsaid);
+        assert!(
+            table.unsaid >= 1000 - 2 * u64::from(LINES_PER_SECOND),
+            "{} were not said",
+            table.unsaid
+        );
     }
 }

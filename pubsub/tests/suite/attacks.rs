@@ -2,7 +2,7 @@
 
 use crate::support::{anywhere, connected, pattern, quick, soon, until, zmq};
 use bytes::Bytes;
-use saltern_pubsub::zmq::{ProxyCounters, ConnectionLimits, ZmqTransport};
+use saltern_pubsub::zmq::{ConnectionLimits, ProxyCounters, ZmqTransport};
 use saltern_wire::io::{Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -28,7 +28,8 @@ impl Master {
         let session = connected(&transport, &mut *listener).await;
         let capability = Capability([200; 16]);
         fanout.admit(capability);
-        let subscription = soon("subscribe", transport.subscribe(&fanout.address(), capability)).await;
+        let subscription =
+            soon("subscribe", transport.subscribe(&fanout.address(), capability)).await;
         let subscription = subscription.expect("subscribe");
         let counters = transport.counters();
         Self { transport, listener, fanout, session, subscription, counters }
@@ -123,7 +124,9 @@ async fn what_is_too_large_or_does_not_belong_after_the_handshake_is_cut() {
         attack(&fanout, &[subscriber.clone(), after].concat()).await;
     }
     until("oversized", || count(&master.counters.oversized) == 4).await;
-    for after in [b"\x04\x05\x04PING".as_slice(), b"\x01\x00\x00\x00", b"\x80\x00", b"\x04\x06\x05ERROR"] {
+    for after in
+        [b"\x04\x05\x04PING".as_slice(), b"\x01\x00\x00\x00", b"\x80\x00", b"\x04\x06\x05ERROR"]
+    {
         attack(&session, &[dealer.as_slice(), after].concat()).await;
     }
     until("bad frames", || count(&master.counters.bad_frame) == 4).await;
@@ -134,8 +137,10 @@ async fn what_is_too_large_or_does_not_belong_after_the_handshake_is_cut() {
 async fn a_peer_identity_and_a_wrong_socket_are_refused() {
     let mut master = Master::start(quick()).await;
     let [session, fanout] = master.ports();
-    let named =
-        |kind: &[u8]| [greeting(), ready(&[("Identity", b"\x01\0\0\0\0\0\0\0\0"), ("Socket-Type", kind)])].concat();
+    let named = |kind: &[u8]| {
+        [greeting(), ready(&[("Identity", b"\x01\0\0\0\0\0\0\0\0"), ("Socket-Type", kind)])]
+            .concat()
+    };
     attack(&session, &named(b"DEALER")).await;
     attack(&fanout, &named(b"SUB")).await;
     until("identities", || count(&master.counters.bad_identity) == 2).await;
@@ -163,7 +168,8 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
     let mut attacks = 0;
     for address in master.ports() {
         for round in 0..20 {
-            // The first byte of a greeting is 255, and the flags of a frame have high bits: neither may come about by chance.
+            // The first byte of a greeting is 255, and the flags of a frame have high bits: neither
+            // may come about by chance.
             let mut before = rubbish(200 + round);
             before[0] = 1;
             attack(&address, &before).await;
@@ -172,7 +178,11 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
             attack(&address, &[greeting(), after].concat()).await;
             attacks += 1;
         }
-        attack(&address, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n                                                 ").await;
+        attack(
+            &address,
+            b"GET / HTTP/1.1\r\nHost: x\r\n\r\n                                                 ",
+        )
+        .await;
     }
     let counters = &master.counters;
     until("greetings", || count(&counters.bad_greeting) == attacks + 2).await;
@@ -183,7 +193,9 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
 #[tokio::test]
 async fn the_silent_and_the_slow_are_cut_in_time() {
     // Real seconds: the fan-out has a runtime of its own, whose clock a test cannot pause.
-    let mut master = Master::start(ConnectionLimits { handshake_timeout: Duration::from_secs(6), ..quick() }).await;
+    let mut master =
+        Master::start(ConnectionLimits { handshake_timeout: Duration::from_secs(6), ..quick() })
+            .await;
     let [session, fanout] = master.ports();
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
     let dealer = greeting();
@@ -196,7 +208,8 @@ async fn the_silent_and_the_slow_are_cut_in_time() {
         (&fanout, &subscriber),
         (&fanout, &[subscriber.as_slice(), b"\x00\x11\x01"].concat()),
     ] {
-        let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
+        let mut stream =
+            TcpStream::connect((address.host(), address.port())).await.expect("connect");
         stream.write_all(bytes).await.expect("write");
         held.push(stream);
     }
@@ -229,7 +242,8 @@ async fn a_capability_of_another_master_is_refused_and_its_sender_is_not_named_a
     let mut master = Master::start(quick()).await;
     let capability = Capability::issue(&saltern_pubsub::clock::SystemEntropy);
 
-    let subscribed = soon("the refusal", master.transport.subscribe(&master.fanout.address(), capability)).await;
+    let subscribed =
+        soon("the refusal", master.transport.subscribe(&master.fanout.address(), capability)).await;
 
     assert!(subscribed.is_err());
     until("the count", || count(&master.counters.misrouted) == 1).await;

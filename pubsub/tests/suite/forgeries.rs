@@ -31,7 +31,12 @@ fn identity(seed: u8) -> Identity {
 }
 
 fn key(master: u64, epoch: u32) -> FanoutKey {
-    FanoutKey { master: MasterId(master), epoch, stream: 9, key: [u8::try_from(epoch).expect("small"); 32] }
+    FanoutKey {
+        master: MasterId(master),
+        epoch,
+        stream: 9,
+        key: [u8::try_from(epoch).expect("small"); 32],
+    }
 }
 
 fn keepalive(sequence: u64) -> Broadcast {
@@ -62,12 +67,17 @@ impl Clock for Hand {
 }
 
 /// A minion that listens to master 1, and the wire on which anything may be put.
-async fn listening(transport: &dyn Transport, clock: Arc<dyn Clock>) -> (Arc<dyn Fanout>, Subscriber) {
+async fn listening(
+    transport: &dyn Transport,
+    clock: Arc<dyn Clock>,
+) -> (Arc<dyn Fanout>, Subscriber) {
     let fanout = transport.fanout(&anywhere()).await.expect("fanout");
     let capability = Capability([1; 16]);
     fanout.admit(capability);
     let grant = Grant { address: fanout.address(), capability, key: key(1, 1) };
-    let subscriber = Subscriber::open(transport, &grant, identity(2).public_key(), clock).await.expect("subscribe");
+    let subscriber = Subscriber::open(transport, &grant, identity(2).public_key(), clock)
+        .await
+        .expect("subscribe");
     (fanout, subscriber)
 }
 
@@ -80,7 +90,8 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
     for (name, transport) in transports() {
         let (wire, mut minion) = listening(&*transport, Arc::new(SystemClock::new())).await;
         let mut master = FrameSealer::new(key(1, 1), identity(2));
-        let [first, second, third, fourth] = [1, 2, 3, 4].map(|number| master.seal(&keepalive(number)).expect("short"));
+        let [first, second, third, fourth] =
+            [1, 2, 3, 4].map(|number| master.seal(&keepalive(number)).expect("short"));
         wire.publish(first.clone());
         assert_eq!(heard(&mut minion).await, keepalive(1), "{name}");
         // Again; then the third before the second.
@@ -88,7 +99,8 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
         wire.publish(third);
         wire.publish(second);
         assert_eq!(heard(&mut minion).await, keepalive(3), "{name}");
-        // Another master of the cluster that holds the key; one of another cluster; one that was removed, under its own name.
+        // Another master of the cluster that holds the key; one of another cluster; one that was
+        // removed, under its own name.
         for (seed, named) in [(3, 1), (66, 1), (4, 9)] {
             let mut impostor = FrameSealer::new(key(named, 1), identity(seed));
             wire.publish(impostor.seal(&keepalive(666)).expect("short"));
@@ -102,7 +114,13 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
         wire.publish(Bytes::from_static(b"rubbish"));
         wire.publish(fourth);
         assert_eq!(heard(&mut minion).await, keepalive(4), "{name}");
-        let expected = RefusedFrames { malformed: 1, wrong_master: 1, forged: 3, unknown_epoch: 1, replayed: 2 };
+        let expected = RefusedFrames {
+            malformed: 1,
+            wrong_master: 1,
+            forged: 3,
+            unknown_epoch: 1,
+            replayed: 2,
+        };
         assert_eq!(minion.refused(), expected, "{name}");
     }
 }
@@ -162,10 +180,15 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
     assert_ne!(bent, packed);
     let bent: Signed<Job> = serde_json::from_str(&bent).expect("json");
     assert_eq!(bent.peek().expect("it decodes").arguments, [Value::String("kill".into())]);
-    // A master that publishes what another one accepted cannot change it, nor can it sign in the other's name.
+    // A master that publishes what another one accepted cannot change it, nor can it sign in the
+    // other's name.
     let mut publisher = FrameSealer::new(key(1, 1), identity(2));
     for offered in [bent, Signed::new(&job, &identity(3)), genuine] {
-        wire.publish(publisher.seal(&Broadcast::Job(Offer { job: offered, remaining_ms: 5 })).expect("short"));
+        wire.publish(
+            publisher
+                .seal(&Broadcast::Job(Offer { job: offered, remaining_ms: 5 }))
+                .expect("short"),
+        );
     }
     let mut verified = Vec::new();
     for _ in 0..3 {
@@ -189,14 +212,21 @@ fn master_credentials(ca: u8, cluster: u8, generation: u64) -> MasterCredentials
 
 fn minion_credentials(name: &str, seed: u8) -> MinionCredentials {
     let ca = identity(1).public_key().fingerprint();
-    let expectation = Expectation { ca, cluster: Some(ClusterId::from_bytes([5; 16])), generation_min: 3 };
-    MinionCredentials { identity: identity(seed), minion: MinionId::new(name).expect("valid"), expectation }
+    let expectation =
+        Expectation { ca, cluster: Some(ClusterId::from_bytes([5; 16])), generation_min: 3 };
+    MinionCredentials {
+        identity: identity(seed),
+        minion: MinionId::new(name).expect("valid"),
+        expectation,
+    }
 }
 
-/// What a man in the middle does to the messages from minion to master that come after the handshake's two.
+/// What a man in the middle does to the messages from minion to master that come after the
+/// handshake's two.
 type Tampering = fn(&mut Vec<Bytes>);
 
-/// A link whose messages pass a man in the middle: those after the second go up only when three of them are there.
+/// A link whose messages pass a man in the middle: those after the second go up only when three of
+/// them are there.
 fn tapped(minion: Link, master: Link, meddle: Tampering) {
     let mut from_minion = minion.receiver;
     let mut to_minion = minion.sender;
@@ -266,7 +296,11 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
         let mut session = session.expect(case);
         let mut served = served.expect(case);
         for sequence in 0..3 {
-            session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await.expect(case);
+            session
+                .sender
+                .send(&ToMaster::Ping { sequence, round_trip_us: None })
+                .await
+                .expect(case);
         }
         for sequence in 0..passes {
             let message = soon(case, served.receiver.recv()).await.expect(case);
@@ -288,7 +322,8 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
 async fn masters_that_are_none_are_refused_by_their_reason() {
     let refusals = Refusals::default();
     let thief = MasterCredentials { identity: identity(66), ..master_credentials(1, 5, 3) };
-    let self_made = MasterCredentials { ca: identity(1).public_key(), ..master_credentials(9, 5, 3) };
+    let self_made =
+        MasterCredentials { ca: identity(1).public_key(), ..master_credentials(9, 5, 3) };
     for (case, master) in [
         ("another cluster's CA", master_credentials(9, 5, 3)),
         ("a certificate that the CA did not sign", self_made),
@@ -310,7 +345,8 @@ async fn masters_that_are_none_are_refused_by_their_reason() {
         refusals.note(&session.err().expect(case));
         assert!(served.is_err(), "{case}: it learnt the minion's name");
     }
-    let each = ["forged", "not_certified", "old_generation", "wrong_ca", "wrong_cluster"].map(|reason| (reason, 1));
+    let each = ["forged", "not_certified", "old_generation", "wrong_ca", "wrong_cluster"]
+        .map(|reason| (reason, 1));
     assert_eq!(refusals.snapshot(), each);
 }
 
@@ -327,7 +363,8 @@ async fn a_session_under_anothers_name_shows_the_key_that_it_proved() {
     );
     let _session = session.expect("a stranger may speak");
     let served = served.expect("and is heard");
-    // The claim is web-1, the key is mallory's: the truth knows web-1 by another key, and no message repeats the name.
+    // The claim is web-1, the key is mallory's: the truth knows web-1 by another key, and no
+    // message repeats the name.
     assert_eq!((served.minion.as_str(), served.public_key), ("web-1", identity(66).public_key()));
     assert_ne!(served.public_key, identity(3).public_key());
 }

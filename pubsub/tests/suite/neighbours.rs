@@ -1,5 +1,5 @@
-//! Four hostile peers: one opens a thousand connections, one sends rubbish, one floods, one reads nothing. Well-behaved peers are
-//! answered all the same, and each of the four is named.
+//! Four hostile peers: one opens a thousand connections, one sends rubbish, one floods, one reads
+//! nothing. Well-behaved peers are answered all the same, and each of the four is named.
 
 use crate::attacks::{Master, count, greeting, ready};
 use crate::support::{connected, quick, soon, until};
@@ -88,26 +88,37 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
         }
     });
     let counters = master.counters.clone();
-    until("violations began", || count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20).await;
+    until("violations began", || {
+        count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20
+    })
+    .await;
     is_answered(&mut neighbour).await;
     until("the deaf one is cut", || count(&counters.evicted) > 0).await;
     let violations = master.transport.violations().top();
-    for (last, reasons) in
-        [(71, vec!["evicted"]), (72, vec!["refused_rate", "refused_address"]), (73, vec!["bad_greeting"])]
-    {
+    for (last, reasons) in [
+        (71, vec!["evicted"]),
+        (72, vec!["refused_rate", "refused_address"]),
+        (73, vec!["bad_greeting"]),
+    ] {
         let address = IpAddr::from([127, 0, 0, last]);
-        let named =
-            violations.iter().any(|violation| violation.address == address && reasons.contains(&violation.reason));
+        let named = violations
+            .iter()
+            .any(|violation| violation.address == address && reasons.contains(&violation.reason));
         assert!(named, "{address} for {reasons:?}: {violations:?}");
     }
 }
 
-/// Two thousand connections in the same second, each sent away at once: none is dropped without an answer, none waits.
+/// Two thousand connections in the same second, each sent away at once: none is dropped without an
+/// answer, none waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_at_once_each_hear_a_word() {
     const FLEET: usize = 600;
-    let mut master =
-        Master::start(ConnectionLimits { connections_max: 3000, connections_per_address_max: 3000, ..quick() }).await;
+    let mut master = Master::start(ConnectionLimits {
+        connections_max: 3000,
+        connections_per_address_max: 3000,
+        ..quick()
+    })
+    .await;
     let [session, _] = master.ports();
     let transport = master.transport.clone();
     let mut fleet = JoinSet::new();

@@ -28,8 +28,10 @@ async fn offenders_are_named_with_address_port_and_reason() {
     }
     let mut far = connect_from(77, &session).await;
     far.write_all(&[0; 64]).await.expect("write");
-    until("all are counted", || count(&master.counters.bad_greeting) == 1 && count(&master.counters.oversized) == 4)
-        .await;
+    until("all are counted", || {
+        count(&master.counters.bad_greeting) == 1 && count(&master.counters.oversized) == 4
+    })
+    .await;
     let violation = |last, port, reason, count| Violation {
         address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)),
         port,
@@ -62,13 +64,15 @@ async fn one_address_does_not_take_what_others_need() {
         }
     }
     let counters = master.counters.clone();
-    until("what is too many is refused", || count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0)
-        .await;
+    until("what is too many is refused", || {
+        count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0
+    })
+    .await;
     let violations = master.transport.violations().top();
     let named = |reason| {
-        violations
-            .iter()
-            .any(|violation| violation.reason == reason && violation.address == IpAddr::from([127, 0, 0, 66]))
+        violations.iter().any(|violation| {
+            violation.reason == reason && violation.address == IpAddr::from([127, 0, 0, 66])
+        })
     };
     assert!(named("refused_address") && named("refused_rate"), "{violations:?}");
     master.still_serves().await;
@@ -134,7 +138,11 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         ("no more than a greeting", vec![greeting()], "timed_out"),
         ("a READY of 32 GiB", vec![long_ready], "oversized"),
         ("a name for itself", vec![named], "bad_identity"),
-        ("another socket", vec![[greeting(), ready(&[("Socket-Type", b"REP")])].concat()], "bad_frame"),
+        (
+            "another socket",
+            vec![[greeting(), ready(&[("Socket-Type", b"REP")])].concat()],
+            "bad_frame",
+        ),
     ];
     let hasty = zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
     let transport = zmq(quick());
@@ -144,7 +152,11 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         let dialled = soon(what, transport.dial(&address)).await;
         let subscribed = soon(what, transport.subscribe(&address, Capability([1; 16]))).await;
         assert!(dialled.is_err() && subscribed.is_err(), "{what}");
-        let noted = transport.violations().top().into_iter().find(|violation| violation.port == address.port());
+        let noted = transport
+            .violations()
+            .top()
+            .into_iter()
+            .find(|violation| violation.port == address.port());
         let noted = noted.map(|violation| (violation.reason, violation.count));
         assert_eq!(noted, Some((reason, 2)), "{what}");
     }
@@ -160,9 +172,14 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
                 let ended = soon(what, link.receiver.recv()).await;
                 assert!(matches!(ended, Err(TransportError::Closed { .. })), "{what}: {ended:?}");
             }
-            Err(error) => assert!(matches!(error, TransportError::Closed { .. }), "{what}: {error}"),
+            Err(error) => {
+                assert!(matches!(error, TransportError::Closed { .. }), "{what}: {error}")
+            }
         }
-        until(what, || transport.violations().top().iter().any(|violation| violation.port == address.port())).await;
+        until(what, || {
+            transport.violations().top().iter().any(|violation| violation.port == address.port())
+        })
+        .await;
     }
     for (what, after) in [
         ("a frame of a terabyte", huge(&publisher)),
@@ -170,7 +187,13 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         ("rubbish for a welcome", [&publisher[..], b"\xff\xff\xff"].concat()),
     ] {
         let address = impostor(vec![after], Duration::ZERO).await;
-        assert!(soon(what, transport.subscribe(&address, Capability([1; 16]))).await.is_err(), "{what}");
-        assert!(transport.violations().top().iter().any(|violation| violation.port == address.port()), "{what}");
+        assert!(
+            soon(what, transport.subscribe(&address, Capability([1; 16]))).await.is_err(),
+            "{what}"
+        );
+        assert!(
+            transport.violations().top().iter().any(|violation| violation.port == address.port()),
+            "{what}"
+        );
     }
 }

@@ -45,7 +45,11 @@ fn minion_credentials(ca: &Identity) -> MinionCredentials {
     MinionCredentials {
         identity: identity(3),
         minion: MinionId::new("web-1").expect("valid"),
-        expectation: Expectation { ca: ca.public_key().fingerprint(), cluster: Some(cluster()), generation_min: 1 },
+        expectation: Expectation {
+            ca: ca.public_key().fingerprint(),
+            cluster: Some(cluster()),
+            generation_min: 1,
+        },
     }
 }
 
@@ -78,10 +82,14 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
     for (name, transport) in transports() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let master = master_credentials(&ca, identity(2));
-        let (minion, served) = meet(&*transport, &mut *listener, &minion_credentials(&ca), &master).await;
+        let (minion, served) =
+            meet(&*transport, &mut *listener, &minion_credentials(&ca), &master).await;
         let minion = minion.expect(name);
         let served = served.expect(name);
-        assert_eq!((served.minion.as_str(), served.public_key), ("web-1", identity(3).public_key()));
+        assert_eq!(
+            (served.minion.as_str(), served.public_key),
+            ("web-1", identity(3).public_key())
+        );
         assert_eq!(minion.certificate.master, MasterId(1));
         let mut to_master = minion.sender;
         let mut from_master = minion.receiver;
@@ -112,7 +120,10 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
         soon(name, async { tokio::join!(up, down, at_master, at_minion) }).await;
         let large = to_master.send(&facts(SESSION_MESSAGE_BYTES_MAX)).await;
         assert!(matches!(large, Err(SessionError::Large { .. })), "{name}: {large:?}");
-        to_master.send(&ToMaster::Ping { sequence: 1, round_trip_us: None }).await.expect("the session goes on");
+        to_master
+            .send(&ToMaster::Ping { sequence: 1, round_trip_us: None })
+            .await
+            .expect("the session goes on");
         assert_eq!(
             soon(name, from_minion.recv()).await.expect(name),
             ToMaster::Ping { sequence: 1, round_trip_us: None }
@@ -122,7 +133,10 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
         drop((to_minion, from_minion));
         assert_eq!(soon(name, from_master.recv()).await.expect(name), bye);
         let end = soon(name, from_master.recv()).await;
-        assert!(matches!(end, Err(SessionError::Transport(TransportError::Closed { .. }))), "{name}: {end:?}");
+        assert!(
+            matches!(end, Err(SessionError::Transport(TransportError::Closed { .. }))),
+            "{name}: {end:?}"
+        );
     }
 }
 
@@ -137,15 +151,29 @@ async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
         let (refused, served) = meet(&*transport, &mut *listener, &minion, &foreign).await;
         let refused = refused.err().expect(name);
         assert!(
-            matches!(&refused, SessionError::Handshake { source: HandshakeError::WrongCa { .. }, .. }),
+            matches!(
+                &refused,
+                SessionError::Handshake { source: HandshakeError::WrongCa { .. }, .. }
+            ),
             "{name}: {refused}"
         );
-        assert!(served.is_err(), "{name}: the master learnt {:?}", served.map(|served| served.minion).ok());
-        let thief = MasterCredentials { identity: identity(66), ..master_credentials(&ca, identity(2)) };
+        assert!(
+            served.is_err(),
+            "{name}: the master learnt {:?}",
+            served.map(|served| served.minion).ok()
+        );
+        let thief =
+            MasterCredentials { identity: identity(66), ..master_credentials(&ca, identity(2)) };
         let (refused, served) = meet(&*transport, &mut *listener, &minion, &thief).await;
         let refused = refused.err().expect(name);
         assert!(
-            matches!(&refused, SessionError::Handshake { source: HandshakeError::Forged { role: "master", .. }, .. }),
+            matches!(
+                &refused,
+                SessionError::Handshake {
+                    source: HandshakeError::Forged { role: "master", .. },
+                    ..
+                }
+            ),
             "{name}: {refused}"
         );
         assert!(served.is_err(), "{name}");
@@ -160,15 +188,19 @@ async fn rubbish_silence_and_changed_bytes_end_a_session() {
         let master = master_credentials(&ca, identity(2));
         let (mut stranger, link) = connected(&*transport, &mut *listener).await;
         stranger.sender.send(Bytes::from(vec![7; 96])).await.expect(name);
-        let refused = soon(name, ServedSession::accept(link, &master, &SystemEntropy, TIMEOUT)).await;
+        let refused =
+            soon(name, ServedSession::accept(link, &master, &SystemEntropy, TIMEOUT)).await;
         assert!(matches!(refused, Err(SessionError::Handshake { .. })), "{name}");
         ending(&mut *stranger.receiver).await;
 
         let (_silent, link) = connected(&*transport, &mut *listener).await;
         let brief = Duration::from_millis(50);
-        let refused = soon(name, ServedSession::accept(link, &master, &SystemEntropy, brief)).await.err();
-        let timed_out =
-            matches!(&refused, Some(SessionError::Transport(TransportError::TimedOut { after_ms: 50, .. })));
+        let refused =
+            soon(name, ServedSession::accept(link, &master, &SystemEntropy, brief)).await.err();
+        let timed_out = matches!(
+            &refused,
+            Some(SessionError::Transport(TransportError::TimedOut { after_ms: 50, .. }))
+        );
         assert!(timed_out, "{name}: {refused:?}");
     }
 }
@@ -192,16 +224,23 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
     for (name, transport) in transports() {
         let fanout = transport.fanout(&anywhere()).await.expect(name);
         let master = identity(2);
-        let mut publisher = Publisher::new(fanout.clone(), MasterId(1), master.clone(), Arc::new(SystemEntropy));
-        let grant = Grant { address: publisher.address(), capability: publisher.admit(), key: publisher.key() };
+        let mut publisher =
+            Publisher::new(fanout.clone(), MasterId(1), master.clone(), Arc::new(SystemEntropy));
+        let grant = Grant {
+            address: publisher.address(),
+            capability: publisher.admit(),
+            key: publisher.key(),
+        };
         let clock = Arc::new(SystemClock::new());
-        let opened = Subscriber::open(&*transport, &grant, master.public_key(), clock.clone()).await;
+        let opened =
+            Subscriber::open(&*transport, &grant, master.public_key(), clock.clone()).await;
         let mut subscriber = opened.expect(name);
         publisher.publish(&keepalive(1)).expect(name);
         assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(1));
 
         fanout.publish(Bytes::from_static(b"rubbish"));
-        let mut insider = Publisher::new(fanout.clone(), MasterId(1), identity(66), Arc::new(SystemEntropy));
+        let mut insider =
+            Publisher::new(fanout.clone(), MasterId(1), identity(66), Arc::new(SystemEntropy));
         insider.publish(&keepalive(666)).expect(name);
         publisher.publish(&keepalive(2)).expect(name);
         assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(2));
@@ -241,7 +280,9 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
         };
         let asking = Session::open(link, &minion, &SystemEntropy, TIMEOUT);
         let (asked, ()) = soon(name, async { tokio::join!(asking, turning_away) }).await;
-        let Some(SessionError::Slot { slot: given, .. }) = asked.err() else { panic!("{name}: no slot") };
+        let Some(SessionError::Slot { slot: given, .. }) = asked.err() else {
+            panic!("{name}: no slot")
+        };
         assert_eq!(given, slot, "{name}");
 
         let (link, served) = connected(&*transport, &mut *listener).await;
@@ -254,8 +295,15 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
         let (mut session, served) = soon(name, async { tokio::join!(asking, serving) }).await;
         let session = session.as_mut().expect(name);
         assert_eq!(served.minion, minion.minion, "{name}");
-        session.sender.send(&ToMaster::Ping { sequence: 1, round_trip_us: None }).await.expect(name);
+        session
+            .sender
+            .send(&ToMaster::Ping { sequence: 1, round_trip_us: None })
+            .await
+            .expect(name);
         let mut receiver = served.receiver;
-        assert_eq!(soon(name, receiver.recv()).await.expect(name), ToMaster::Ping { sequence: 1, round_trip_us: None });
+        assert_eq!(
+            soon(name, receiver.recv()).await.expect(name),
+            ToMaster::Ping { sequence: 1, round_trip_us: None }
+        );
     }
 }

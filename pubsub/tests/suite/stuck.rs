@@ -1,4 +1,5 @@
-//! Peers that take nothing, hold on to nothing, or will not end: each is cut in time, and no other peer notices.
+//! Peers that take nothing, hold on to nothing, or will not end: each is cut in time, and no other
+//! peer notices.
 
 use crate::attacks::{Master, announce, count, greeting, ready};
 use crate::support::{connected, fast_forward, pattern, quick, soon, until};
@@ -25,7 +26,12 @@ async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
     let capability = Capability([7; 16]);
     master.fanout.admit(capability);
     let mut stream = hard_of_hearing(&fanout).await;
-    let hello = [greeting(), ready(&[("Socket-Type", b"SUB")]), b"\x00\x11\x01".to_vec(), capability.0.to_vec()];
+    let hello = [
+        greeting(),
+        ready(&[("Socket-Type", b"SUB")]),
+        b"\x00\x11\x01".to_vec(),
+        capability.0.to_vec(),
+    ];
     stream.write_all(&hello.concat()).await.expect("write");
     until("it is in", || master.fanout.subscribers() == 2).await;
     // Far less than its queue may hold, and more than the two sockets between keep.
@@ -69,7 +75,8 @@ async fn a_minion_that_stops_reading_its_session_is_cut_and_what_waits_is_bounde
 
 #[tokio::test]
 async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() {
-    let mut master = Master::start(ConnectionLimits { unproven_frame_bytes_max: 4096, ..quick() }).await;
+    let mut master =
+        Master::start(ConnectionLimits { unproven_frame_bytes_max: 4096, ..quick() }).await;
     let [session, _] = master.ports();
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
     let mut stream = TcpStream::connect((session.host(), session.port())).await.expect("connect");
@@ -87,7 +94,8 @@ async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() 
     master.still_serves().await;
 }
 
-/// A minion with a large return in its outbox sends it as soon as its own part of the handshake is done.
+/// A minion with a large return in its outbox sends it as soon as its own part of the handshake is
+/// done.
 #[tokio::test]
 async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
     let limits = ConnectionLimits { unproven_frame_bytes_max: 4096, ..quick() };
@@ -103,7 +111,10 @@ async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
         soon("down", minion.receiver.recv()).await.expect("recv");
     }
     for number in 0..4 {
-        assert_eq!(soon("up", served.receiver.recv()).await.expect("recv"), pattern(number, 60_000));
+        assert_eq!(
+            soon("up", served.receiver.recv()).await.expect("recv"),
+            pattern(number, 60_000)
+        );
     }
     assert_eq!(count(&master.counters.oversized), 0);
     master.still_serves().await;
@@ -115,7 +126,10 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
     let [session, _] = master.ports();
     let mut stream = TcpStream::connect((session.host(), session.port())).await.expect("connect");
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
-    stream.write_all(&[dealer, b"\x04\x0b\x04PING\x00\x64abcd".to_vec()].concat()).await.expect("write");
+    stream
+        .write_all(&[dealer, b"\x04\x0b\x04PING\x00\x64abcd".to_vec()].concat())
+        .await
+        .expect("write");
     let mut heard = Vec::new();
     let pong = b"\x04\x09\x04PONGabcd";
     soon("pong", async {
@@ -128,7 +142,8 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
     // The client stops reading the answers here.
     let flood = b"\x04\x0b\x04PING\x00\x64abcd".repeat(1000);
     for _ in 0..200 {
-        if tokio::time::timeout(Duration::from_millis(200), stream.write_all(&flood)).await.is_err() {
+        if tokio::time::timeout(Duration::from_millis(200), stream.write_all(&flood)).await.is_err()
+        {
             break;
         }
     }
@@ -143,7 +158,8 @@ async fn a_dead_connections_reset_does_not_reach_the_one_after_it() {
     let [session, _] = master.ports();
     for round in 0..10 {
         let mut old = TcpStream::connect((session.host(), session.port())).await.expect("connect");
-        let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER")]), b"\x00\x03old".to_vec()].concat();
+        let dealer =
+            [greeting(), ready(&[("Socket-Type", b"DEALER")]), b"\x00\x03old".to_vec()].concat();
         old.write_all(&dealer).await.expect("write");
         let mut stale = soon("accept", master.listener.accept()).await.expect("accept");
         assert_eq!(soon("old", stale.receiver.recv()).await.expect("recv"), "old");

@@ -9,7 +9,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Nothing on loopback takes longer, even on a busy machine; a test that waits this long has failed.
+/// Nothing on loopback takes longer, even on a busy machine; a test that waits this long has
+/// failed.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Both transports, by name.
@@ -17,7 +18,8 @@ pub fn transports() -> [(&'static str, Arc<dyn Transport>); 2] {
     [("memory", Arc::new(MemoryNetwork::new().host("127.0.0.1"))), ("zmq", Arc::new(zmq(quick())))]
 }
 
-/// Limits with time-outs that no busy machine reaches, and for links that carry anything without a handshake.
+/// Limits with time-outs that no busy machine reaches, and for links that carry anything without a
+/// handshake.
 pub fn quick() -> ConnectionLimits {
     ConnectionLimits {
         connections_max: 1000,
@@ -65,7 +67,8 @@ pub async fn fast_forward(what: &str, holds: impl FnMut() -> bool) {
 /// Both ends of a new link.
 pub async fn connected(transport: &dyn Transport, listener: &mut dyn Listener) -> (Link, Link) {
     let address = listener.address();
-    let (ours, theirs) = soon("connect", async { tokio::join!(transport.dial(&address), listener.accept()) }).await;
+    let (ours, theirs) =
+        soon("connect", async { tokio::join!(transport.dial(&address), listener.accept()) }).await;
     (ours.expect("dial"), theirs.expect("accept"))
 }
 

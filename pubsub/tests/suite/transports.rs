@@ -31,7 +31,10 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
             for round in 0..20 {
                 for (at, len) in sizes.into_iter().enumerate() {
                     let message = minion.receiver.recv().await.expect(name);
-                    assert!(message == pattern(round + at, len), "{name}: round {round}, {len} bytes");
+                    assert!(
+                        message == pattern(round + at, len),
+                        "{name}: round {round}, {len} bytes"
+                    );
                 }
             }
         };
@@ -78,7 +81,10 @@ async fn what_was_sent_before_closing_arrives_and_then_the_end() {
         minion.sender.send(Bytes::from_static(b"bye")).await.expect(name);
         drop(minion);
         assert_eq!(soon(name, master.receiver.recv()).await.expect(name), "bye");
-        assert!(matches!(ending(&mut *master.receiver).await, TransportError::Closed { .. }), "{name}");
+        assert!(
+            matches!(ending(&mut *master.receiver).await, TransportError::Closed { .. }),
+            "{name}"
+        );
     }
 }
 
@@ -111,7 +117,11 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
         });
         assert!(stuck.await.is_err(), "{name}: {sent} messages were taken but not read");
         for number in 0..sent {
-            assert_eq!(soon(name, master.receiver.recv()).await.expect(name), pattern(number, len), "{name}");
+            assert_eq!(
+                soon(name, master.receiver.recv()).await.expect(name),
+                pattern(number, len),
+                "{name}"
+            );
         }
     }
 }
@@ -187,7 +197,8 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
         for number in 0..30 {
             let capability = Capability([number; 16]);
             fanout.admit(capability);
-            subscribers.push(soon(name, transport.subscribe(&address, capability)).await.expect(name));
+            subscribers
+                .push(soon(name, transport.subscribe(&address, capability)).await.expect(name));
             // Published while others subscribe: every admitted subscriber gets it.
             fanout.publish(pattern(usize::from(number), 50));
         }
@@ -249,7 +260,10 @@ async fn a_capability_opens_once_and_until_it_is_revoked() {
         let unused = Capability([3; 16]);
         fanout.admit(unused);
         fanout.revoke(unused);
-        assert!(soon(name, transport.subscribe(&address, unused)).await.is_err(), "{name}: revoked before use");
+        assert!(
+            soon(name, transport.subscribe(&address, unused)).await.is_err(),
+            "{name}: revoked before use"
+        );
     }
 }
 
@@ -269,7 +283,10 @@ async fn a_subscriber_that_does_not_drain_is_cut_and_the_others_go_on() {
         while fanout.subscribers() == 2 {
             assert!(published < 400, "{name}: 100 MB wait for a subscriber that takes nothing");
             fanout.publish(pattern(published, len));
-            assert!(soon(name, quick.recv()).await.expect(name) == pattern(published, len), "{name}");
+            assert!(
+                soon(name, quick.recv()).await.expect(name) == pattern(published, len),
+                "{name}"
+            );
             published += 1;
         }
         let end = ending(&mut *slow).await;
@@ -288,7 +305,8 @@ async fn a_burst_reaches_many_subscribers_without_a_hole() {
         for number in 0..50 {
             let capability = Capability([number; 16]);
             fanout.admit(capability);
-            let mut subscriber = soon(name, transport.subscribe(&address, capability)).await.expect(name);
+            let mut subscriber =
+                soon(name, transport.subscribe(&address, capability)).await.expect(name);
             readers.spawn(async move {
                 for at in 0..2000 {
                     assert_eq!(subscriber.recv().await.expect("frame"), pattern(at, 200));
@@ -323,7 +341,10 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
     let stalled = tokio::time::timeout(Duration::from_secs(60), down.receiver.recv()).await;
     assert!(stalled.is_err(), "a partition lets nothing through");
     let dialled = minion.dial(&listener.address()).await.err().expect("partitioned");
-    assert!(matches!(dialled, TransportError::TimedOut { after_ms: HANDSHAKE_TIMEOUT_MS, .. }), "{dialled}");
+    assert!(
+        matches!(dialled, TransportError::TimedOut { after_ms: HANDSHAKE_TIMEOUT_MS, .. }),
+        "{dialled}"
+    );
     network.heal("m1", "minion");
     assert_eq!(soon("healed", down.receiver.recv()).await.expect("arrived"), "held up");
     network.partition_one_way("m1", "minion");
@@ -347,13 +368,22 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
 async fn a_peer_that_accepts_and_never_speaks_is_given_up_in_time() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = Address::new("127.0.0.1", silent.local_addr().expect("address").port());
-    let transport = zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(1500), ..quick() });
-    let both = async { tokio::join!(transport.dial(&address), transport.subscribe(&address, Capability([1; 16]))) };
+    let transport =
+        zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(1500), ..quick() });
+    let both = async {
+        tokio::join!(transport.dial(&address), transport.subscribe(&address, Capability([1; 16])))
+    };
     let (dialled, subscribed) = soon("both give up", both).await;
     let dialled = dialled.err();
     let subscribed = subscribed.err();
-    assert!(matches!(dialled, Some(TransportError::TimedOut { after_ms: 1500, .. })), "{dialled:?}");
-    assert!(matches!(subscribed, Some(TransportError::TimedOut { after_ms: 1500, .. })), "{subscribed:?}");
+    assert!(
+        matches!(dialled, Some(TransportError::TimedOut { after_ms: 1500, .. })),
+        "{dialled:?}"
+    );
+    assert!(
+        matches!(subscribed, Some(TransportError::TimedOut { after_ms: 1500, .. })),
+        "{subscribed:?}"
+    );
 }
 
 #[tokio::test]

@@ -1,8 +1,10 @@
-//! What a running minion, an *agent*, says of itself; and how two agents under one key are told from one that restarted.
+//! What a running minion, an *agent*, says of itself; and how two agents under one key are told
+//! from one that restarted.
 //!
-//! Each agent draws a random number at its start. A master that sees two numbers under one key tells each agent the other one's, and
-//! the agents repeat what they were told. An agent that repeats a number ran after that number was drawn, however late its message
-//! arrives. So two agents that know each other ran at the same time, and no clock is needed to say so.
+//! Each agent draws a random number at its start. A master that sees two numbers under one key
+//! tells each agent the other one's, and the agents repeat what they were told. An agent that
+//! repeats a number ran after that number was drawn, however late its message arrives. So two
+//! agents that know each other ran at the same time, and no clock is needed to say so.
 
 use crate::JobId;
 use crate::value::is_hidden;
@@ -31,8 +33,8 @@ pub struct AgentReport {
     /// The job that runs states, and the state that it has come to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<(JobId, String)>,
-    /// Why it cannot subscribe to the fan-out of this session's master. While this is set, the master sends every job and every
-    /// keepalive through the session.
+    /// Why it cannot subscribe to the fan-out of this session's master. While this is set, the
+    /// master sends every job and every keepalive through the session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
 }
@@ -58,12 +60,16 @@ impl AgentReport {
 
     /// Whether these are two agents of which each ran after the other one had started.
     pub fn ran_beside(&self, other: &Self) -> bool {
-        self.number != other.number && self.others.contains(&other.number) && other.others.contains(&self.number)
+        self.number != other.number
+            && self.others.contains(&other.number)
+            && other.others.contains(&self.number)
     }
 
     /// As much of it as a master keeps and shows to operators.
     pub fn bounded(&self) -> Self {
-        let shown = |text: &str| text.chars().filter(|letter| !is_hidden(*letter)).take(TROUBLE_CHARS_MAX).collect();
+        let shown = |text: &str| {
+            text.chars().filter(|letter| !is_hidden(*letter)).take(TROUBLE_CHARS_MAX).collect()
+        };
         Self {
             number: self.number,
             others: self.others.iter().copied().take(OTHERS_MAX).collect(),
@@ -81,10 +87,17 @@ mod tests {
 
     #[test]
     fn only_agents_that_know_each_other_ran_at_the_same_time() {
-        let [mut first, mut second] = [1, 2].map(|number| AgentReport { number, ..AgentReport::default() });
-        assert!(!first.is_unaware_of(&first) && !first.ran_beside(&first), "its own standby session");
+        let [mut first, mut second] =
+            [1, 2].map(|number| AgentReport { number, ..AgentReport::default() });
+        assert!(
+            !first.is_unaware_of(&first) && !first.ran_beside(&first),
+            "its own standby session"
+        );
         second.note_other(1);
-        assert!(!first.ran_beside(&second) && !second.ran_beside(&first), "a restart: the first one never hears of it");
+        assert!(
+            !first.ran_beside(&second) && !second.ran_beside(&first),
+            "a restart: the first one never hears of it"
+        );
         first.note_other(2);
         assert!(first.ran_beside(&second) && second.ran_beside(&first));
     }

@@ -4,18 +4,20 @@
 //!   hash(n) = BLAKE3( number · revision · time · via · actor · role · token · action · target · outcome · hash(n - 1) )
 //! ```
 //!
-//! **Invariants.** The hash covers the length-prefixed fields, not an encoding, so a client that reads the entries as JSON computes the
-//! same hash. Entries expire oldest first; the first one left still names the hash that it followed. An operator who keeps the newest
-//! hash elsewhere can detect any change before it.
+//! **Invariants.** The hash covers the length-prefixed fields, not an encoding, so a client that
+//! reads the entries as JSON computes the same hash. Entries expire oldest first; the first one
+//! left still names the hash that it followed. An operator who keeps the newest hash elsewhere can
+//! detect any change before it.
 
 use crate::access::{Role, TokenId};
 use crate::codec::Encoded;
-use crate::{LogicalTime, MasterId, LogIndex};
+use crate::{LogIndex, LogicalTime, MasterId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Longest action, target or outcome in an entry, in bytes: words for people, cut where they are longer.
+/// Longest action, target or outcome in an entry, in bytes: words for people, cut where they are
+/// longer.
 pub const WORDS_BYTES_MAX: usize = 256;
 
 /// What stands as outcome where the change was made.
@@ -48,7 +50,8 @@ impl<'de> Deserialize<'de> for Link {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let mut bytes = [0; 32];
-        let wrong = |_| serde::de::Error::custom("a link of the audit log is 64 hexadecimal digits");
+        let wrong =
+            |_| serde::de::Error::custom("a link of the audit log is 64 hexadecimal digits");
         hex::decode_to_slice(&text, &mut bytes).map_err(wrong)?;
         Ok(Self(bytes))
     }
@@ -94,7 +97,9 @@ impl AuditEntry {
             hasher.update(&number.to_be_bytes());
         }
         let token = self.token.map(|token| token.to_string()).unwrap_or_default();
-        for words in [&self.actor, self.role.as_str(), &token, &self.action, &self.target, &self.outcome] {
+        for words in
+            [&self.actor, self.role.as_str(), &token, &self.action, &self.target, &self.outcome]
+        {
             hasher.update(&(words.len() as u64).to_be_bytes());
             hasher.update(words.as_bytes());
         }
@@ -122,7 +127,10 @@ impl Encoded for AuditHead {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
     /// An entry is missing.
-    #[error("the audit log goes on with entry {found} behind entry {after}: what stood between them was taken out")]
+    #[error(
+        "the audit log goes on with entry {found} behind entry {after}: \
+         what stood between them was taken out"
+    )]
     Gap {
         /// The last one that was in order.
         after: u64,
@@ -131,7 +139,8 @@ pub enum ChainError {
     },
     /// An entry was changed.
     #[error(
-        "entry {number} of the audit log does not follow the one before it: one of the two was changed after it was written"
+        "entry {number} of the audit log does not follow the one before it: \
+         one of the two was changed after it was written"
     )]
     Broken {
         /// The later of the two.
@@ -139,7 +148,8 @@ pub enum ChainError {
     },
     /// The newest entry is not what the head says.
     #[error(
-        "the audit log ends with entry {found}, and its head says {last} with another hash: its end was changed or cut off"
+        "the audit log ends with entry {found}, and its head says {last} with another hash: \
+         its end was changed or cut off"
     )]
     Head {
         /// The last one there is.
@@ -175,14 +185,20 @@ impl Chain {
         match self.last {
             None if head.first > head.last => Ok(()),
             Some((number, hash)) if number == head.last && hash == head.hash => Ok(()),
-            found => Err(ChainError::Head { found: found.map_or(0, |(number, _)| number), last: head.last }),
+            found => Err(ChainError::Head {
+                found: found.map_or(0, |(number, _)| number),
+                last: head.last,
+            }),
         }
     }
 }
 
 /// The first `WORDS_BYTES_MAX` bytes of `words`, whole characters only.
 pub fn words(words: &str) -> String {
-    let end = (0..=words.len().min(WORDS_BYTES_MAX)).rev().find(|end| words.is_char_boundary(*end)).unwrap_or(0);
+    let end = (0..=words.len().min(WORDS_BYTES_MAX))
+        .rev()
+        .find(|end| words.is_char_boundary(*end))
+        .unwrap_or(0);
     words.get(..end).unwrap_or_default().to_owned()
 }
 
@@ -231,7 +247,11 @@ mod tests {
         assert_eq!(verify(&changed, &head), Err(ChainError::Broken { number: 3 }));
         let mut moved = entries.clone();
         (moved[1].actor, moved[1].action) = ("annk".into(), "ey.accept".into());
-        assert_eq!(verify(&moved, &head), Err(ChainError::Broken { number: 3 }), "where a field ends counts");
+        assert_eq!(
+            verify(&moved, &head),
+            Err(ChainError::Broken { number: 3 }),
+            "where a field ends counts"
+        );
         let mut short = entries.clone();
         short.remove(2);
         assert_eq!(verify(&short, &head), Err(ChainError::Gap { after: 2, found: 4 }));

@@ -1,8 +1,9 @@
 //! Batch jobs: a job that goes to a limited number of minions at a time.
 //!
-//! The batch's options are part of the job's record. The job that minions see says only that it is batched. A minion is offered
-//! the job when its turn has come, and starts it when the cluster has confirmed its slot ([`SlotVerdict`]). The turns are
-//! replicated, so no master and no operator's terminal has to live until the end.
+//! The batch's options are part of the job's record. The job that minions see says only that it is
+//! batched. A minion is offered the job when its turn has come, and starts it when the cluster has
+//! confirmed its slot ([`SlotVerdict`]). The turns are replicated, so no master and no operator's
+//! terminal has to live until the end.
 //!
 //! ```text
 //!   held ──(a place is free)──▶ waiting ──▶ accepted ──▶ returned …      the turn ends, and `wait` later its place is free
@@ -21,14 +22,14 @@ use std::str::FromStr;
 /// Longest pause behind a turn, in milliseconds: a day.
 pub const WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
-/// How long a batch job may take from its first turn to its last, in milliseconds: a week, as long as any job may wait for a
-/// minion. Who was not offered it by then is expired.
+/// How long a batch job may take from its first turn to its last, in milliseconds: a week, as long
+/// as any job may wait for a minion. Who was not offered it by then is expired.
 pub const WHOLE_MS: u64 = 7 * 24 * 3600 * 1000;
 
 /// The last part of a turn, in milliseconds, in which the job is no longer offered.
 ///
-/// It gives a minion that got its offer in time the chance to claim its slot, even across an election. A later claim is denied,
-/// so the batch's size does not depend on this margin.
+/// It gives a minion that got its offer in time the chance to claim its slot, even across an
+/// election. A later claim is denied, so the batch's size does not depend on this margin.
 pub const TURN_CLOSES_MS: u64 = 10_000;
 
 /// All of something, in hundredths of a percent.
@@ -45,7 +46,8 @@ pub enum BatchSize {
 }
 
 impl BatchSize {
-    /// How many that are of `all`: rounded down, so that it is never more than was allowed, but at least 1.
+    /// How many that are of `all`: rounded down, so that it is never more than was allowed, but at
+    /// least 1.
     pub fn of(self, all: u64) -> u64 {
         match self {
             Self::Minions(number) => u64::from(number).max(1),
@@ -64,7 +66,10 @@ impl BatchSize {
 
 /// Why a text is no batch size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no size of a batch: write a number of minions, or a part of them such as 10% (up to 100%)")]
+#[error(
+    "{0:?} is no size of a batch: write a number of minions, \
+     or a part of them such as 10% (up to 100%)"
+)]
 pub struct BatchSizeError(String);
 
 impl FromStr for BatchSize {
@@ -72,7 +77,8 @@ impl FromStr for BatchSize {
 
     fn from_str(text: &str) -> Result<Self, BatchSizeError> {
         let wrong = || BatchSizeError(text.chars().take(40).collect());
-        let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let digits =
+            |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let size = match text.strip_suffix('%') {
             None if digits(text) => Self::Minions(text.parse().map_err(|_| wrong())?),
             None => return Err(wrong()),
@@ -83,7 +89,12 @@ impl FromStr for BatchSize {
                 }
                 let hundredths: u32 = format!("{part:0<2}").parse().map_err(|_| wrong())?;
                 let whole: u32 = whole.parse().map_err(|_| wrong())?;
-                Self::Share(whole.checked_mul(100).and_then(|whole| whole.checked_add(hundredths)).ok_or_else(wrong)?)
+                Self::Share(
+                    whole
+                        .checked_mul(100)
+                        .and_then(|whole| whole.checked_add(hundredths))
+                        .ok_or_else(wrong)?,
+                )
             }
         };
         if size.is_valid() { Ok(size) } else { Err(wrong()) }
@@ -121,7 +132,8 @@ impl<'de> Deserialize<'de> for BatchSize {
 pub struct Batch {
     /// How many minions may have the job at one time.
     pub size: BatchSize,
-    /// How long a place stays empty behind a minion that is settled, in milliseconds; at most [`WAIT_MS_MAX`].
+    /// How long a place stays empty behind a minion that is settled, in milliseconds; at most
+    /// [`WAIT_MS_MAX`].
     #[serde(default)]
     pub wait_ms: u64,
     /// Whether the job ends at the first minion that fails.
@@ -140,8 +152,8 @@ pub struct BatchPolicy {
     /// Whether it ends at the first minion that fails.
     #[serde(default)]
     pub failhard: bool,
-    /// How long the place of a minion whose turn has come is kept until it accepts, in milliseconds, at least 1. It is offered
-    /// the job for [`TURN_CLOSES_MS`] less.
+    /// How long the place of a minion whose turn has come is kept until it accepts, in
+    /// milliseconds, at least 1. It is offered the job for [`TURN_CLOSES_MS`] less.
     #[serde(rename = "turn_ms")]
     pub slot_timeout_ms: u64,
 }
@@ -171,10 +183,11 @@ pub struct JobStatus {
 /// The cluster's answer to a minion that claims its slot in a batch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SlotVerdict {
-    /// The minion holds the slot until its return is committed, and may start this job. The answer carries the job so that an
-    /// agent that restarted after the offer can still run it.
+    /// The minion holds the slot until its return is committed, and may start this job. The answer
+    /// carries the job so that an agent that restarted after the offer can still run it.
     Confirmed(Signed<Job>),
-    /// The minion holds the slot, but the job was killed since. It must not start the job, and still owes a return.
+    /// The minion holds the slot, but the job was killed since. It must not start the job, and
+    /// still owes a return.
     Killed,
     /// The minion holds no slot and never will. It must not start the job, and owes no return.
     Denied,
@@ -218,7 +231,21 @@ mod tests {
             let json = serde_json::to_value(size).expect("JSON");
             assert_eq!(serde_json::from_value::<BatchSize>(json).expect("the same"), size);
         }
-        for text in ["", "0", "0%", "-1", "+1", "1.5", "101%", "%", "1.%", ".5%", "1.234%", "ten", "99999999999"] {
+        for text in [
+            "",
+            "0",
+            "0%",
+            "-1",
+            "+1",
+            "1.5",
+            "101%",
+            "%",
+            "1.%",
+            ".5%",
+            "1.234%",
+            "ten",
+            "99999999999",
+        ] {
             let refused = text.parse::<BatchSize>().expect_err(text).to_string();
             assert!(refused.contains(&format!("{text:?}")) && refused.contains("10%"), "{refused}");
         }
@@ -226,10 +253,19 @@ mod tests {
 
     #[test]
     fn a_part_is_never_more_than_it_says_and_never_zero() {
-        for (text, all, expect) in
-            [("10%", 300, 30), ("10%", 309, 30), ("10%", 9, 1), ("100%", 7, 7), ("0.01%", 6000, 1), ("25", 3, 25)]
-        {
-            assert_eq!(text.parse::<BatchSize>().expect("a size").of(all), expect, "{text} of {all}");
+        for (text, all, expect) in [
+            ("10%", 300, 30),
+            ("10%", 309, 30),
+            ("10%", 9, 1),
+            ("100%", 7, 7),
+            ("0.01%", 6000, 1),
+            ("25", 3, 25),
+        ] {
+            assert_eq!(
+                text.parse::<BatchSize>().expect("a size").of(all),
+                expect,
+                "{text} of {all}"
+            );
         }
     }
 }

@@ -1,13 +1,14 @@
 //! How a value becomes bytes: one version byte, one kind byte, then MessagePack with named fields.
 //!
-//! Named fields make rolling upgrades possible: a reader skips fields it does not know and fills absent ones from their
-//! serde defaults. The version rises only when that is not enough; the kind keeps a record of one sort from ever being
-//! read as another.
+//! Named fields make rolling upgrades possible: a reader skips fields it does not know and fills
+//! absent ones from their serde defaults. The version rises only when that is not enough; the kind
+//! keeps a record of one sort from ever being read as another.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A value with a place in the format. `KIND` is explicit, append-only and unique; `VERSION` is the one that is written.
+/// A value with a place in the format. `KIND` is explicit, append-only and unique; `VERSION` is the
+/// one that is written.
 pub trait Encoded: Serialize + DeserializeOwned {
     /// The second byte of every encoding.
     const KIND: u8;
@@ -22,7 +23,10 @@ pub enum CodecError {
     #[error("the record ends before its header")]
     Short,
     /// Written by a newer build.
-    #[error("the record has format version {found}, this build reads up to {known}: upgrade this machine")]
+    #[error(
+        "the record has format version {found}, this build reads up to {known}: \
+         upgrade this machine"
+    )]
     Newer {
         /// The version byte that was read.
         found: u8,
@@ -62,13 +66,17 @@ pub fn encode<T: Encoded>(value: &T) -> Vec<u8> {
     encode_as::<T>(value)
 }
 
-/// Encodes what reads back as a `T`: a borrowed form of it, for values too large to be copied first.
+/// Encodes what reads back as a `T`: a borrowed form of it, for values too large to be copied
+/// first.
 pub fn encode_as<T: Encoded>(value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);
     out.push(T::VERSION);
     out.push(T::KIND);
     let mut serializer = rmp_serde::Serializer::new(&mut out).with_struct_map();
-    #[expect(clippy::expect_used, reason = "a Vec never refuses a write and our types have no unrepresentable value")]
+    #[expect(
+        clippy::expect_used,
+        reason = "a Vec never refuses a write and our types have no unrepresentable value"
+    )]
     value.serialize(&mut serializer).expect("types of the wire are representable");
     out
 }
@@ -84,8 +92,8 @@ pub fn decode<T: Encoded>(bytes: &[u8]) -> Result<T, CodecError> {
     }
     let mut reader = rmp_serde::Deserializer::from_read_ref(body);
     reader.set_max_depth(128);
-    let value =
-        T::deserialize(&mut reader).map_err(|error| CodecError::Body { kind: *kind, cause: error.to_string() })?;
+    let value = T::deserialize(&mut reader)
+        .map_err(|error| CodecError::Body { kind: *kind, cause: error.to_string() })?;
     Ok(value)
 }
 

@@ -4,7 +4,8 @@
 //!   an enrolment token, or a grain with its value ─▶ an ed25519 key ─▶ signs the minion's id and public key
 //! ```
 //!
-//! **Invariants.** The secret never travels, and the truth holds its public key only. A proof is good for one id and one key.
+//! **Invariants.** The secret never travels, and the truth holds its public key only. A proof is
+//! good for one id and one key.
 
 use crate::access::TokenId;
 use crate::crypto::{Identity, PublicKey, Signature};
@@ -111,7 +112,10 @@ impl Secret {
 
     /// Proves it for the minion with this id and key.
     pub fn prove(&self, minion: &MinionId, key: &PublicKey) -> Proof {
-        Proof { id: id_of(&self.public_key()), signature: self.identity().sign(CONTEXT, &claim(minion, key)) }
+        Proof {
+            id: id_of(&self.public_key()),
+            signature: self.identity().sign(CONTEXT, &claim(minion, key)),
+        }
     }
 
     fn identity(&self) -> Identity {
@@ -127,7 +131,13 @@ impl fmt::Debug for Secret {
 
 impl Enrolment {
     /// Whether `proof` lets the minion with this id and key in at `time`.
-    pub fn admits(&self, minion: &MinionId, key: &PublicKey, proof: &Proof, time: LogicalTime) -> bool {
+    pub fn admits(
+        &self,
+        minion: &MinionId,
+        key: &PublicKey,
+        proof: &Proof,
+        time: LogicalTime,
+    ) -> bool {
         self.expires.is_none_or(|expires| time < expires)
             && crate::target::Glob::new(&self.minions).matches(minion.as_str())
             && self.key.verify(CONTEXT, &claim(minion, key), &proof.signature).is_ok()

@@ -1,4 +1,5 @@
-//! Environments as the truth holds them: their usable revisions, and the sources that each was made of. No file content.
+//! Environments as the truth holds them: their usable revisions, and the sources that each was made
+//! of. No file content.
 
 use crate::files::{Environment, ObjectId, TreeKind};
 use crate::{LogicalTime, MasterId};
@@ -75,7 +76,9 @@ pub struct Source {
 }
 
 /// How the files of a source arrive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum SourceKind {
     /// By `git push`.
@@ -128,7 +131,8 @@ pub struct Advance {
 /// A change of environments in the replicated log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilesCommand {
-    /// Makes a revision current. Refused if another one came in between, or if the promise of its holders no longer counts.
+    /// Makes a revision current. Refused if another one came in between, or if the promise of its
+    /// holders no longer counts.
     Advance {
         /// The revision.
         advance: Advance,
@@ -146,7 +150,8 @@ pub enum FilesCommand {
         /// [`FileRevision::version`] of its current revision.
         previous: u64,
     },
-    /// Drops revisions that a restored or recovered master lacks. Each environment falls back to its newest remaining one.
+    /// Drops revisions that a restored or recovered master lacks. Each environment falls back to
+    /// its newest remaining one.
     Forget {
         /// The revisions.
         lost: Vec<(TreeKind, ObjectId)>,

@@ -1,12 +1,13 @@
 //! Which revisions a job uses, and how a minion reads their files over its session.
 //!
-//! **Invariants.** A minion asks by revision and path, and checks what it gets by object id. It cannot ask by id: a repository also
-//! holds what no revision serves, such as history and the directories beside a remote's `root`. A master keeps nothing about a
-//! transfer, so any other one can continue it.
+//! **Invariants.** A minion asks by revision and path, and checks what it gets by object id. It
+//! cannot ask by id: a repository also holds what no revision serves, such as history and the
+//! directories beside a remote's `root`. A master keeps nothing about a transfer, so any other one
+//! can continue it.
 
 use crate::Value;
-use crate::files::{Environment, ObjectId, TreeKind};
 use crate::catalog;
+use crate::files::{Environment, ObjectId, TreeKind};
 use crate::function::Invocation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,9 +33,11 @@ impl Revisions {
         }
     }
 
-    /// Whether a job of this call names revisions. Any other call that comes to need files asks for the current ones, once.
+    /// Whether a job of this call names revisions. Any other call that comes to need files asks for
+    /// the current ones, once.
     pub fn are_named_for(call: &Invocation) -> bool {
-        let mut texts = call.arguments.iter().chain(call.keywords.values()).filter_map(Value::as_str);
+        let mut texts =
+            call.arguments.iter().chain(call.keywords.values()).filter_map(Value::as_str);
         catalog::needs_revisions(&call.function) || texts.any(|text| text.starts_with("salt://"))
     }
 }
@@ -59,7 +62,8 @@ pub struct Read {
     pub objects: Vec<ObjectName>,
     /// Where to begin in the first of them, in bytes.
     pub offset: u64,
-    /// Most bytes of the answer; no more than [`crate::limits::FETCH_PART_BYTES_MAX`] are sent. 0 asks for sizes only.
+    /// Most bytes of the answer; no more than [`crate::limits::FETCH_PART_BYTES_MAX`] are sent. 0
+    /// asks for sizes only.
     pub length: usize,
 }
 
@@ -104,7 +108,8 @@ pub struct Part {
 pub enum FileAnswer {
     /// The current revisions.
     Revisions(Revisions),
-    /// The objects in the order of the call, until its length is used up: at least one, and the last may be cut short.
+    /// The objects in the order of the call, until its length is used up: at least one, and the
+    /// last may be cut short.
     Parts(Vec<Part>),
     /// How much of the file a master has. The minion goes on there.
     Received {

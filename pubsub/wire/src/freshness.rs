@@ -1,13 +1,15 @@
-//! The proof that a master list is the newest one, which a minion needs before it obeys any master in it.
+//! The proof that a master list is the newest one, which a minion needs before it obeys any master
+//! in it.
 //!
 //! ```text
 //!   minion ── a nonce ─▶ master ─ those of many minions, as one hash ─▶ a majority of the masters signs it with the CA's key,
 //!          ◀─ proof ───┘                                               with the version of the master list that is in place
 //! ```
 //!
-//! A master that was removed has its certificate and an old master list that names it. What it cannot have is the signature of a
-//! majority over a number that a minion has drawn just now. Nonces are the leaves of a hash tree (Merkle), so that one signature
-//! answers a whole fleet that starts at once, and each minion gets a few hashes.
+//! A master that was removed has its certificate and an old master list that names it. What it
+//! cannot have is the signature of a majority over a number that a minion has drawn just now.
+//! Nonces are the leaves of a hash tree (Merkle), so that one signature answers a whole fleet that
+//! starts at once, and each minion gets a few hashes.
 
 use crate::codec::Encoded;
 use crate::crypto::identity::Statement;
@@ -35,7 +37,8 @@ pub struct Newest {
     /// The root of the tree of nonces.
     #[serde(with = "serde_bytes")]
     pub nonces: [u8; HASH_BYTES],
-    /// For how long a minion relies on it, from the drawing of its nonce: the setting `auth_max_stale_seconds`.
+    /// For how long a minion relies on it, from the drawing of its nonce: the setting
+    /// `auth_max_stale_seconds`.
     #[serde(default = "default_age_seconds_max")]
     pub age_seconds_max: u64,
 }
@@ -71,7 +74,10 @@ pub enum FreshnessError {
     #[error("the proof that the master list is the newest: {0}")]
     Signature(#[from] SignatureError),
     /// It answers others.
-    #[error("the proof that the master list is the newest answers another minion, or an earlier question")]
+    #[error(
+        "the proof that the master list is the newest answers another minion, \
+         or an earlier question"
+    )]
     Nonce,
 }
 
@@ -153,7 +159,8 @@ mod tests {
             let signed = Signed::new(&newest, &ca);
             for (place, nonce) in nonces.iter().enumerate() {
                 let leaf = u32::try_from(place).expect("few");
-                let proof = FreshnessProof { newest: signed.clone(), leaf, beside: tree.beside(place) };
+                let proof =
+                    FreshnessProof { newest: signed.clone(), leaf, beside: tree.beside(place) };
                 assert_eq!(proof.verify(&ca.public_key(), nonce), Ok(newest.clone()));
                 assert_eq!(proof.verify(&ca.public_key(), &[99; 32]), Err(FreshnessError::Nonce));
                 let elsewhere = FreshnessProof { leaf: leaf ^ 1, ..proof.clone() };

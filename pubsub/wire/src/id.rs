@@ -31,7 +31,8 @@ pub enum IdError {
 pub struct MinionId(String);
 
 impl MinionId {
-    /// Checks `text`. Upper case is refused rather than folded: two spellings of one name would be two identities.
+    /// Checks `text`. Upper case is refused rather than folded: two spellings of one name would be
+    /// two identities.
     pub fn new(text: impl Into<String>) -> Result<Self, IdError> {
         let text = text.into();
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
@@ -74,8 +75,8 @@ impl<'de> Deserialize<'de> for MinionId {
     }
 }
 
-/// A job id: 20 digits, `YYYYMMDDhhmmssffffff` in UTC, sortable as text. The last two digits are the slot of the master
-/// that minted it, so that two masters never mint the same.
+/// A job id: 20 digits, `YYYYMMDDhhmmssffffff` in UTC, sortable as text. The last two digits are
+/// the slot of the master that minted it, so that two masters never mint the same.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9]{20}$"))]
 pub struct JobId(u128);
@@ -87,8 +88,9 @@ const JOB_ID_END: u128 = 100_000_000_000_000_000_000;
 pub const JOB_SLOTS: u64 = 100;
 
 impl JobId {
-    /// The jid of a job opened at `time` by the master whose slot is `slot` (its id modulo 100). The resolution of the
-    /// time part is 100 µs; a master never mints two from the same `time / 100 µs`.
+    /// The jid of a job opened at `time` by the master whose slot is `slot` (its id modulo 100).
+    /// The resolution of the time part is 100 µs; a master never mints two from the same
+    /// `time / 100 µs`.
     pub fn mint(time: LogicalTime, slot: u64) -> Self {
         let digits = u128::from(time.civil_micros_digits());
         let day = u128::from(time.civil_day_digits());
@@ -205,9 +207,11 @@ hex_id! {
     ClusterId, Cluster
 }
 
-/// The name of one write, drawn by the client or a master. A retry under the same id finds the first answer.
+/// The name of one write, drawn by the client or a master. A retry under the same id finds the
+/// first answer.
 ///
-/// As text it has 32 hexadecimal digits. A master [binds](Self::bind) the id that a client sent to that client and its request.
+/// As text it has 32 hexadecimal digits. A master [binds](Self::bind) the id that a client sent to
+/// that client and its request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{32}$"))]
 pub struct RequestId {
@@ -233,9 +237,10 @@ impl RequestId {
 
     /// Binds an id that a client sent to the `caller` and to the `content` of its request.
     ///
-    /// The bytes of the result depend on this id and on `caller`, so callers never find each other's answers. The digest also depends
-    /// on `content`, so the state machine can tell a retry from another request under the same id. It has 64 bits, because a
-    /// collision could only mislead the caller that made it.
+    /// The bytes of the result depend on this id and on `caller`, so callers never find each
+    /// other's answers. The digest also depends on `content`, so the state machine can tell a retry
+    /// from another request under the same id. It has 64 bits, because a collision could only
+    /// mislead the caller that made it.
     pub fn bind(self, caller: &str, content: &[u8]) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 request of a caller");
         let key = *hasher.update(&self.bytes).update(caller.as_bytes()).finalize().as_bytes();
@@ -246,13 +251,15 @@ impl RequestId {
         }
     }
 
-    /// Returns the id `bytes`, bound to the same request as this one: for a further step or attempt of that request.
+    /// Returns the id `bytes`, bound to the same request as this one: for a further step or attempt
+    /// of that request.
     pub const fn with_bytes(self, bytes: [u8; 16]) -> Self {
         Self { bytes, digest: self.digest }
     }
 
-    /// Begins with 48 bits of the time in milliseconds, like a UUID of version 7 (RFC 9562), so that the ids of a burst are
-    /// neighbours in an ordered table. The other 80 bits make it unique, whatever the clock says.
+    /// Begins with 48 bits of the time in milliseconds, like a UUID of version 7 (RFC 9562), so
+    /// that the ids of a burst are neighbours in an ordered table. The other 80 bits make it
+    /// unique, whatever the clock says.
     pub fn time_ordered(unix_micros: u64, random: [u8; 10]) -> Self {
         let mut bytes = (u128::from(unix_micros / 1000) << 80).to_be_bytes();
         bytes[6..].copy_from_slice(&random);
@@ -276,7 +283,8 @@ impl FromStr for RequestId {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
         let mut bytes = [0; 16];
-        hex::decode_to_slice(text, &mut bytes).map_err(|_| IdError::Request(text.chars().take(40).collect()))?;
+        hex::decode_to_slice(text, &mut bytes)
+            .map_err(|_| IdError::Request(text.chars().take(40).collect()))?;
         Ok(Self::from_bytes(bytes))
     }
 }
@@ -298,7 +306,8 @@ impl Serialize for RequestId {
 impl<'de> Deserialize<'de> for RequestId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let Some((id, digits)) = text.split_at_checked(32).filter(|(_, digits)| !digits.is_empty()) else {
+        let Some((id, digits)) = text.split_at_checked(32).filter(|(_, digits)| !digits.is_empty())
+        else {
             return text.parse().map_err(serde::de::Error::custom);
         };
 
@@ -337,12 +346,14 @@ number_id! {
 }
 
 number_id! {
-    /// A minion's dense number, given at acceptance and never reused; sets of minions are bitmaps of ordinals.
+    /// A minion's dense number, given at acceptance and never reused; sets of minions are bitmaps
+    /// of ordinals.
     Ordinal, u32
 }
 
 number_id! {
-    /// A log index of the replicated truth: what a reply has seen. Handed back by a client, it reads its own writes.
+    /// A log index of the replicated truth: what a reply has seen. Handed back by a client, it
+    /// reads its own writes.
     LogIndex, u64
 }
 
@@ -369,7 +380,9 @@ mod tests {
         assert_eq!("20261123000630290107".parse(), Ok(jid));
         assert_eq!(JobId::from_bytes(jid.to_bytes()), Ok(jid));
         assert!(JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_290_228), 0) > jid);
-        for bad in ["", "2026", "2026112300063029010x", "202611230006302901070", "+0261123000630290107"] {
+        for bad in
+            ["", "2026", "2026112300063029010x", "202611230006302901070", "+0261123000630290107"]
+        {
             assert!(bad.parse::<JobId>().is_err(), "{bad:?}");
         }
     }

@@ -1,7 +1,8 @@
-//! The edges: everything that differs between production, a test and the simulation comes in as one [`Io`].
+//! The edges: everything that differs between production, a test and the simulation comes in as one
+//! [`Io`].
 //!
-//! Sleeping is tokio's business in the crates above (its clock can be paused and seeded); *reading* time, drawing random
-//! bytes, sending and storing go through these traits and nothing else.
+//! Sleeping is tokio's business in the crates above (its clock can be paused and seeded); *reading*
+//! time, drawing random bytes, sending and storing go through these traits and nothing else.
 
 use bytes::Bytes;
 use schemars::JsonSchema;
@@ -29,7 +30,8 @@ pub struct Io {
 pub trait Clock: Send + Sync + 'static {
     /// Time since an arbitrary point, never going back. In the simulation it is the simulated time.
     fn monotonic(&self) -> Duration;
-    /// The wall clock in microseconds since 1970-01-01 UTC. It may be wrong and may jump: show it, never compare it.
+    /// The wall clock in microseconds since 1970-01-01 UTC. It may be wrong and may jump: show it,
+    /// never compare it.
     fn wall_unix_micros(&self) -> u64;
 }
 
@@ -50,10 +52,12 @@ pub fn draw<const N: usize>(entropy: &dyn Entropy) -> [u8; N] {
 pub trait Disk: Send + Sync + 'static {
     /// The file's bytes, `None` if it does not exist; an error if it is longer than `bytes_max`.
     fn read(&self, path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>>>;
-    /// Puts `bytes` in place of the file: temporary name, fsync, rename, fsync of the directory. Mode 0600.
+    /// Puts `bytes` in place of the file: temporary name, fsync, rename, fsync of the directory.
+    /// Mode 0600.
     fn replace(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()>;
-    /// As [`Disk::replace`], and calls `before_rename` once `bytes` are synced under their temporary name, where there is
-    /// such a moment, or else before everything. Its error leaves the file as it was.
+    /// As [`Disk::replace`], and calls `before_rename` once `bytes` are synced under their
+    /// temporary name, where there is such a moment, or else before everything. Its error leaves
+    /// the file as it was.
     fn replace_after(
         &self,
         path: &Path,
@@ -63,7 +67,8 @@ pub trait Disk: Send + Sync + 'static {
         before_rename()?;
         self.replace(path, bytes)
     }
-    /// Appends `bytes` to the file, creating it if need be, and returns after fdatasync (and, on creation, the directory's).
+    /// Appends `bytes` to the file, creating it if need be, and returns after fdatasync (and, on
+    /// creation, the directory's).
     fn append(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()>;
     /// Removes the file if it exists and fsyncs its directory.
     fn remove(&self, path: &Path) -> std::io::Result<()>;
@@ -99,7 +104,8 @@ impl Address {
     pub fn parse(text: &str, port_default: Option<u16>) -> Result<Self, AddressError> {
         let refuse = |cause| AddressError { text: text.chars().take(100).collect(), cause };
         let (host, port) = if let Some(rest) = text.strip_prefix('[') {
-            let (host, rest) = rest.split_once(']').ok_or_else(|| refuse("the bracket is not closed"))?;
+            let (host, rest) =
+                rest.split_once(']').ok_or_else(|| refuse("the bracket is not closed"))?;
             if host.parse::<std::net::Ipv6Addr>().is_err() {
                 return Err(refuse("the brackets hold no IPv6 address"));
             }
@@ -116,12 +122,15 @@ impl Address {
                 None => (text, None),
             }
         };
-        let named = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':');
+        let named =
+            |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':');
         if host.is_empty() || host.len() > 253 || !host.bytes().all(named) {
             return Err(refuse("the host is no name and no IP address"));
         }
         let port = match port {
-            Some(digits) => digits.parse().map_err(|_| refuse("the port is not a number from 0 to 65535"))?,
+            Some(digits) => {
+                digits.parse().map_err(|_| refuse("the port is not a number from 0 to 65535"))?
+            }
             None => port_default.ok_or_else(|| refuse("the port is missing"))?,
         };
         Ok(Self { host: host.into(), port })
@@ -210,7 +219,8 @@ pub enum TransportError {
     },
 }
 
-/// One end of a connection that carries whole messages in order, and nothing after the first one lost.
+/// One end of a connection that carries whole messages in order, and nothing after the first one
+/// lost.
 pub struct Link {
     /// Sends.
     pub sender: Box<dyn LinkSender>,
@@ -232,9 +242,11 @@ pub trait LinkSender: Send + 'static {
 pub trait LinkReceiver: Send + 'static {
     /// The next message. An error is final. Cancel safe.
     async fn recv(&mut self) -> Result<Bytes, TransportError>;
-    /// Returns how many bytes of a subscription's next frame have arrived. They are not authenticated yet.
+    /// Returns how many bytes of a subscription's next frame have arrived. They are not
+    /// authenticated yet.
     ///
-    /// Sessions need no such count, because they are sent in small chunks. A transport that delivers frames at once returns 0.
+    /// Sessions need no such count, because they are sent in small chunks. A transport that
+    /// delivers frames at once returns 0.
     fn partial_bytes(&self) -> usize {
         0
     }
@@ -249,12 +261,14 @@ pub trait Listener: Send + 'static {
     fn address(&self) -> Address;
 }
 
-/// A one-time right to subscribe to one master's fan-out; handed out inside a session, read by the ZMTP proxy of port 4505.
+/// A one-time right to subscribe to one master's fan-out; handed out inside a session, read by the
+/// ZMTP proxy of port 4505.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Capability(pub [u8; 16]);
 
 impl Capability {
-    /// The first bytes of every capability that a master issues. They are no secret; the other 112 bits are.
+    /// The first bytes of every capability that a master issues. They are no secret; the other 112
+    /// bits are.
     const PREFIX: [u8; 2] = [0xfa, 0x45];
 
     /// Draws a new capability.
@@ -264,8 +278,9 @@ impl Capability {
         Self(bytes)
     }
 
-    /// Returns whether it has the form that [`Capability::issue`] gives. This grants nothing. It only lets a ZMTP proxy tell a minion
-    /// that a load balancer sent to the wrong master from a peer that sends garbage.
+    /// Returns whether it has the form that [`Capability::issue`] gives. This grants nothing. It
+    /// only lets a ZMTP proxy tell a minion that a load balancer sent to the wrong master from a
+    /// peer that sends garbage.
     pub fn is_well_formed(&self) -> bool {
         self.0.starts_with(&Self::PREFIX)
     }
@@ -279,7 +294,8 @@ impl fmt::Debug for Capability {
 
 /// A master's fan-out: one frame to every subscriber at once.
 pub trait Fanout: Send + Sync + 'static {
-    /// Queues `frame` for every subscriber and returns at once. A subscriber that does not drain is cut off.
+    /// Queues `frame` for every subscriber and returns at once. A subscriber that does not drain is
+    /// cut off.
     fn publish(&self, frame: Bytes);
     /// Lets one connection subscribe with `capability`.
     fn admit(&self, capability: Capability);
@@ -298,8 +314,8 @@ pub trait Transport: Send + Sync + 'static {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError>;
     /// Accepts session links from minions.
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError>;
-    /// Subscribes to a master's fan-out; every frame it publishes from now on is received, or the receiver fails.
-    /// Frames that were still queued may come before them.
+    /// Subscribes to a master's fan-out; every frame it publishes from now on is received, or the
+    /// receiver fails. Frames that were still queued may come before them.
     async fn subscribe(
         &self,
         address: &Address,
@@ -307,7 +323,8 @@ pub trait Transport: Send + Sync + 'static {
     ) -> Result<Box<dyn LinkReceiver>, TransportError>;
     /// Opens a fan-out.
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError>;
-    /// Returns why the kernel refuses the configured `tcp_congestion`, as a sentence for operators, if it does.
+    /// Returns why the kernel refuses the configured `tcp_congestion`, as a sentence for operators,
+    /// if it does.
     fn congestion_refusal(&self) -> Option<String> {
         None
     }
@@ -319,9 +336,13 @@ mod tests {
 
     #[test]
     fn an_address_is_read_as_people_write_it_and_a_wrong_one_is_named() {
-        for (text, host, port) in
-            [("m1:1", "m1", 1), ("m1", "m1", 7), ("[::1]:2", "::1", 2), ("::1", "::1", 7), ("[::1]", "::1", 7)]
-        {
+        for (text, host, port) in [
+            ("m1:1", "m1", 1),
+            ("m1", "m1", 7),
+            ("[::1]:2", "::1", 2),
+            ("::1", "::1", 7),
+            ("[::1]", "::1", 7),
+        ] {
             assert_eq!(Address::parse(text, Some(7)), Ok(Address::new(host, port)), "{text}");
         }
         for (text, says) in [

@@ -14,7 +14,8 @@ use roaring::RoaringBitmap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a master was asked to do and stands for with its signature: everything that a minion acts on is inside.
+/// What a master was asked to do and stands for with its signature: everything that a minion acts
+/// on is inside.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Job {
     /// The cluster it belongs to; a minion obeys only its own.
@@ -33,7 +34,8 @@ pub struct Job {
     /// Keyword arguments.
     #[serde(default)]
     pub keywords: Map,
-    /// The calls that the function makes because its arguments say so. Rights are judged on these too, and a minion makes no others.
+    /// The calls that the function makes because its arguments say so. Rights are judged on these
+    /// too, and a minion makes no others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nested: Vec<Invocation>,
     /// The files and the pillar that every minion uses for it, at any master and at any time.
@@ -49,15 +51,16 @@ pub struct Job {
     pub unmatched: Vec<MinionId>,
     /// Who asked.
     pub user: String,
-    /// Whether an admin chose its arguments; for a job that applies a plan, those of the plan. Only then can they widen a pillar.
+    /// Whether an admin chose its arguments; for a job that applies a plan, those of the plan. Only
+    /// then can they widen a pillar.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_admin: bool,
     /// When the master took it.
     pub opened: LogicalTime,
     /// How long after `opened` a minion may still accept it, in milliseconds.
     pub ttl_ms: u64,
-    /// Whether the job runs in a batch. A minion then starts it only after the cluster has confirmed its slot
-    /// ([`crate::session::Call::ClaimSlot`]).
+    /// Whether the job runs in a batch. A minion then starts it only after the cluster has
+    /// confirmed its slot ([`crate::session::Call::ClaimSlot`]).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub batched: bool,
     /// The trace that it is a part of, if the client named one.
@@ -100,14 +103,19 @@ pub mod bitmap {
     use serde::{Deserializer, Serializer};
 
     /// Writes the portable format.
-    pub fn serialize<S: Serializer>(bitmap: &RoaringBitmap, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(
+        bitmap: &RoaringBitmap,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         let mut bytes = Vec::with_capacity(bitmap.serialized_size());
         bitmap.serialize_into(&mut bytes).map_err(serde::ser::Error::custom)?;
         serde_bytes::serialize(&bytes, serializer)
     }
 
     /// Reads the portable format, checking it.
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<RoaringBitmap, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<RoaringBitmap, D::Error> {
         let bytes: Vec<u8> = serde_bytes::deserialize(deserializer)?;
         RoaringBitmap::deserialize_from(bytes.as_slice()).map_err(serde::de::Error::custom)
     }
@@ -212,7 +220,9 @@ pub enum Recorded {
 }
 
 /// Where one targeted minion stands. It is in exactly one of these at any time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {
     /// May accept it, and has not yet.
@@ -229,7 +239,8 @@ pub enum Progress {
     Expired,
     /// Its key was deleted or rejected while it owed an answer.
     Unreachable,
-    /// The cluster was restored from a backup or recovered while it owed an answer: no master offers it the job any more.
+    /// The cluster was restored from a backup or recovered while it owed an answer: no master
+    /// offers it the job any more.
     Cancelled,
     /// Its turn has not come: the job goes to so many minions at a time.
     Held,

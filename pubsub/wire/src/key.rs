@@ -12,18 +12,21 @@ pub const CLONED: &str = "cloned: two machines worked under its key, and its job
 /// What operators do about a cloned minion.
 pub fn remedy_for_clone(minion: &MinionId) -> String {
     format!(
-        "stop the minion on the copy and remove its data directory; then `saltern key accept --fingerprint` with what \
-         `saltern key show {minion}` prints"
+        "stop the minion on the copy and remove its data directory; \
+         then `saltern key accept --fingerprint` with what `saltern key show {minion}` prints"
     )
 }
 
 /// What was decided about a key. The names on the wire are Salt's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyState {
     /// The minion may work.
     Accepted,
-    /// A second key came for an id that belongs to another one: impersonation, or a reinstalled machine.
+    /// A second key came for an id that belongs to another one: impersonation, or a reinstalled
+    /// machine.
     Denied,
     /// Waits for an operator ("unaccepted").
     Pending,
@@ -56,7 +59,8 @@ pub struct KeyRecord {
     /// Which operator decided.
     #[serde(default)]
     pub decided_by: Option<String>,
-    /// When two agents were found at work under this key. Its jobs wait until an operator accepts it again, or deletes it.
+    /// When two agents were found at work under this key. Its jobs wait until an operator accepts
+    /// it again, or deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned: Option<LogicalTime>,
 }

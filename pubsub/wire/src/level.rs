@@ -4,9 +4,10 @@
 //!   a build has a level ([`LEVEL`]) ─▶ masters tell theirs to each other ─▶ every voter has it ─▶ the leader raises the cluster's
 //! ```
 //!
-//! **Invariants.** The cluster's level is part of the truth and never falls. A command, a field or a setting that came with
-//! level N is written only while the cluster stands at N or above, so that a master of an older build never meets what it
-//! does not know while it may vote. A build below the cluster's level refuses to start and to join, in words that name both.
+//! **Invariants.** The cluster's level is part of the truth and never falls. A command, a field or
+//! a setting that came with level N is written only while the cluster stands at N or above, so that
+//! a master of an older build never meets what it does not know while it may vote. A build below
+//! the cluster's level refuses to start and to join, in words that name both.
 //!
 //! Until the first release there is one level, and formats change freely.
 
@@ -15,15 +16,18 @@ use serde::{Deserialize, Serialize};
 /// The level of a state in which no cluster has been bootstrapped yet.
 pub const LEVEL_NOT_BOOTSTRAPPED: u32 = 0;
 
-/// The newest level that this build understands. It rises by one with the first change after a release that an older build
-/// could not read or would not apply alike.
+/// The newest level that this build understands. It rises by one with the first change after a
+/// release that an older build could not read or would not apply alike.
 pub const LEVEL: u32 = 1;
 
-/// Something that came from a newer build than this one. Nothing is wrong with it, and nothing is lost.
+/// Something that came from a newer build than this one. Nothing is wrong with it, and nothing is
+/// lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
-    "{what} is of a newer version of Saltern: it needs {needs}, and this program ({program}) knows up to {known}. Nothing is \
-     damaged: install a version on this machine that knows {needs}, and start it again"
+    "{what} is of a newer version of Saltern: it needs {needs}, \
+     and this program ({program}) knows up to {known}. \
+     Nothing is damaged: install a version on this machine that knows {needs}, \
+     and start it again"
 )]
 pub struct Newer {
     /// What was met, with its place.
@@ -63,8 +67,14 @@ mod tests {
         let text = Newer::level("the state", LEVEL + 1).to_string();
         let needs = format!("feature level {}", LEVEL + 1);
         let knows = format!("level {LEVEL}");
-        for part in ["the state", &needs, &knows, env!("CARGO_PKG_VERSION"), "Nothing is damaged", "install a version"]
-        {
+        for part in [
+            "the state",
+            &needs,
+            &knows,
+            env!("CARGO_PKG_VERSION"),
+            "Nothing is damaged",
+            "install a version",
+        ] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

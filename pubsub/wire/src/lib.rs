@@ -29,19 +29,22 @@
 //!   testing                               fault points, planted bugs, fuzzing and support for the swarm
 //! ```
 //!
-//! **Invariants.** Nothing here (except [`testing`], in tests) performs I/O, starts a task, reads a clock or draws a
-//! random number: callers bring all of that as arguments. Whatever parses bytes from outside bounds them by [`limits`] first and
-//! returns an error that names the offending value. A type whose name ends in `Id` is valid once it exists.
+//! **Invariants.** Nothing here (except [`testing`], in tests) performs I/O, starts a task, reads a
+//! clock or draws a random number: callers bring all of that as arguments. Whatever parses bytes
+//! from outside bounds them by [`limits`] first and returns an error that names the offending
+//! value. A type whose name ends in `Id` is valid once it exists.
 //!
-//! **It refuses** to know about tokio, sockets, RocksDB or Raft. If a type needs one of those, it lives in a crate above.
+//! **It refuses** to know about tokio, sockets, RocksDB or Raft. If a type needs one of those, it
+//! lives in a crate above.
 
 pub mod access;
 pub mod agent;
 pub mod api;
 pub mod archive;
 pub mod audit;
-pub mod catalog;
+pub mod batch;
 pub mod cast;
+pub mod catalog;
 pub mod codec;
 pub mod config;
 pub mod crypto;
@@ -66,7 +69,6 @@ pub mod mine;
 pub mod pillar;
 pub mod plan;
 pub mod profile;
-pub mod batch;
 pub mod session;
 pub mod settings;
 mod state_result;
@@ -78,11 +80,12 @@ pub mod value;
 mod word;
 
 pub use codec::{CodecError, decode, encode};
-pub use id::{ClusterId, JobId, MasterId, MinionId, Ordinal, RequestId, LogIndex};
+pub use id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal, RequestId};
 pub use state_result::StateResult;
 pub use time::LogicalTime;
 
-/// A value as the operator sees it: arguments of a job, a minion's return, a grain. Object order is preserved.
+/// A value as the operator sees it: arguments of a job, a minion's return, a grain. Object order is
+/// preserved.
 pub use serde_json::Value;
 
 /// An ordered JSON object: grains of one minion, keyword arguments of one call.

@@ -45,10 +45,11 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    /// A host that ends in `.saltern`. Masters know each other by such names in TLS: with one in its certificate, a master would
-    /// pass for another.
+    /// A host that ends in `.saltern`. Masters know each other by such names in TLS: with one in
+    /// its certificate, a master would pass for another.
     pub fn reserved_host(&self) -> Option<&str> {
-        let mut hosts = [&self.fanout, &self.session, &self.mesh, &self.api].into_iter().map(Address::host);
+        let mut hosts =
+            [&self.fanout, &self.session, &self.mesh, &self.api].into_iter().map(Address::host);
         hosts.find(|host| host.to_ascii_lowercase().trim_end_matches('.').ends_with(".saltern"))
     }
 }
@@ -65,7 +66,8 @@ pub enum MasterState {
     Draining,
 }
 
-/// Which part of the group an operator wants a master to take. The leader brings the group there, as far as there is room.
+/// Which part of the group an operator wants a master to take. The leader brings the group there,
+/// as far as there is room.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -109,7 +111,8 @@ pub struct MasterRecord {
     pub role: Role,
 }
 
-/// All masters; signed by the cluster CA. Minions keep the newest they have seen and obey only masters in it.
+/// All masters; signed by the cluster CA. Minions keep the newest they have seen and obey only
+/// masters in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterList {
     /// Which cluster.
@@ -120,11 +123,12 @@ pub struct MasterList {
     pub version: u64,
     /// The masters, by id.
     pub masters: Vec<MasterRecord>,
-    /// Clusters that this one was restored from, the latest one first. Minions of one of them follow this master list if its
-    /// generation is higher than theirs.
+    /// Clusters that this one was restored from, the latest one first. Minions of one of them
+    /// follow this master list if its generation is higher than theirs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub succeeds: Vec<ClusterId>,
-    /// Masters that left: jobs that they took before are run, although minions no longer obey them. The newest last.
+    /// Masters that left: jobs that they took before are run, although minions no longer obey them.
+    /// The newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<Retired>,
 }
@@ -138,8 +142,8 @@ pub struct Retired {
     pub public_key: PublicKey,
 }
 
-/// Retired masters that are remembered. A job waits for a minion for a week at most; who replaces more masters in a week has
-/// other worries.
+/// Retired masters that are remembered. A job waits for a minion for a week at most; who replaces
+/// more masters in a week has other worries.
 pub const RETIRED_MAX: usize = 16;
 
 impl Encoded for MasterList {
@@ -156,10 +160,12 @@ impl MasterList {
         self.masters.iter().find(|master| master.id == id)
     }
 
-    /// The key that signed the jobs which the master `id` took, whether or not it is still a master. A retired master's signature
-    /// counts only for a job that the truth holds.
+    /// The key that signed the jobs which the master `id` took, whether or not it is still a
+    /// master. A retired master's signature counts only for a job that the truth holds.
     pub fn signer(&self, id: MasterId) -> Option<&PublicKey> {
-        let retired = || self.retired.iter().find(|retired| retired.id == id).map(|retired| &retired.public_key);
+        let retired = || {
+            self.retired.iter().find(|retired| retired.id == id).map(|retired| &retired.public_key)
+        };
         self.master(id).map(|master| &master.public_key).or_else(retired)
     }
 
@@ -173,8 +179,9 @@ impl MasterList {
         Some(gone)
     }
 
-    /// Whether this master list replaces `other` on a minion that holds it: it is a newer one of the same cluster, or that of a cluster
-    /// restored from it. A minion leaves a cluster only for a successor of a higher generation, so it can never be led back.
+    /// Whether this master list replaces `other` on a minion that holds it: it is a newer one of
+    /// the same cluster, or that of a cluster restored from it. A minion leaves a cluster only for
+    /// a successor of a higher generation, so it can never be led back.
     pub fn replaces(&self, other: &Self) -> bool {
         if self.cluster == other.cluster {
             return (self.generation, self.version) > (other.generation, other.version);
@@ -183,7 +190,8 @@ impl MasterList {
     }
 }
 
-/// Voters that the group grows to; further masters stay learners. More would make every write wait for more disks.
+/// Voters that the group grows to; further masters stay learners. More would make every write wait
+/// for more disks.
 pub const VOTERS_MAX: usize = 5;
 
 /// How many of `voters` have to answer.
@@ -200,8 +208,8 @@ pub fn master_name(master_list: Option<&MasterList>, id: MasterId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::cast;
     use super::*;
+    use crate::cast;
     use crate::crypto::Identity;
 
     fn master_list(cluster: u8, generation: u64, version: u64, succeeds: &[u8]) -> MasterList {
@@ -249,14 +257,24 @@ mod tests {
         let identity = Identity::from_seed([cast::saturating::<u8>(id); 32]);
         let public_key = identity.public_key();
         let cluster = ClusterId::from_bytes([1; 16]);
-        let certificate =
-            Certificate { cluster, master: MasterId(id), name: format!("m{id}"), public_key, generation: 1 };
+        let certificate = Certificate {
+            cluster,
+            master: MasterId(id),
+            name: format!("m{id}"),
+            public_key,
+            generation: 1,
+        };
         let at = |port| Address::new("127.0.0.1", port);
         MasterRecord {
             id: MasterId(id),
             name: format!("m{id}"),
             state: MasterState::Active,
-            endpoints: Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) },
+            endpoints: Endpoints {
+                fanout: at(4505),
+                session: at(4506),
+                mesh: at(4510),
+                api: at(4511),
+            },
             region: "eu".into(),
             zone: "a".into(),
             weight: 100,
@@ -272,8 +290,14 @@ mod tests {
         let mut master_list = MasterList { masters, ..master_list(1, 1, 1, &[]) };
         let key = record(2).public_key;
         assert_eq!(master_list.retire(MasterId(2)).map(|gone| gone.name), Some("m2".into()));
-        assert_eq!((master_list.master(MasterId(2)), master_list.signer(MasterId(2))), (None, Some(&key)));
-        assert_eq!((master_list.retire(MasterId(2)), master_list.signer(MasterId(3))), (None, None));
+        assert_eq!(
+            (master_list.master(MasterId(2)), master_list.signer(MasterId(2))),
+            (None, Some(&key))
+        );
+        assert_eq!(
+            (master_list.retire(MasterId(2)), master_list.signer(MasterId(3))),
+            (None, None)
+        );
         for id in 3..40 {
             master_list.masters.push(record(id));
             master_list.retire(MasterId(id));

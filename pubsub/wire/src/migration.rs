@@ -1,4 +1,5 @@
-//! What `saltern assess` and `saltern state test` report. The minion's program, which has the state engine, makes it.
+//! What `saltern assess` and `saltern state test` report. The minion's program, which has the state
+//! engine, makes it.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,9 @@ pub struct Finding {
 }
 
 /// What a finding means for a switch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
     /// It does not run, with the bridge or without.

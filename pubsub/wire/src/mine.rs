@@ -6,12 +6,13 @@ use crate::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What marks a value in the mine that only some minions may read, and where the value itself stands in it. Salt's minions write
-/// the same from version 3000 on.
+/// What marks a value in the mine that only some minions may read, and where the value itself
+/// stands in it. Salt's minions write the same from version 3000 on.
 const RESTRICTED: &str = "__saltmine_acl__";
 const DATA: &str = "__data__";
 
-/// The argument of `mine.send`, and the key of `mine_functions`, that says who may read a value; and how that is to be read.
+/// The argument of `mine.send`, and the key of `mine_functions`, that says who may read a value;
+/// and how that is to be read.
 pub const ALLOW: &str = "allow_tgt";
 /// How [`ALLOW`] is read: a `tgt_type`.
 pub const ALLOW_KIND: &str = "allow_tgt_type";
@@ -43,7 +44,8 @@ pub fn readers_of(held: &Value) -> Option<Target> {
     held.as_object().filter(|map| map.contains_key(RESTRICTED)).and_then(readers)
 }
 
-/// The minions that [`ALLOW`] names. If that is malformed, none: the expression is empty, which is not a valid target.
+/// The minions that [`ALLOW`] names. If that is malformed, none: the expression is empty, which is
+/// not a valid target.
 fn readers(map: &Map) -> Option<Target> {
     let kind = match map.get(ALLOW_KIND) {
         None | Some(Value::Null) => Some(TargetKind::Glob),
@@ -51,17 +53,34 @@ fn readers(map: &Map) -> Option<Target> {
     };
     let expression = match map.get(ALLOW) {
         None | Some(Value::Null) => return None,
-        Some(Value::Array(ids)) => ids.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","),
+        Some(Value::Array(ids)) => {
+            ids.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")
+        }
         Some(expression) => expression.as_str().unwrap_or_default().to_owned(),
     };
     let no_minions = Target { kind: TargetKind::List, expression: String::new() };
     Some(kind.map_or(no_minions, |kind| Target { kind, expression }))
 }
 
-/// Orders the reports of one minion: whichever master carries it, a lower stamp never replaces a higher one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+/// Orders the reports of one minion: whichever master carries it, a lower stamp never replaces a
+/// higher one.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct MineStamp {
-    /// The minion's incarnation: rises with every start of a minion that lost its counter, drawn from its disk.
+    /// The minion's incarnation: rises with every start of a minion that lost its counter, drawn
+    /// from its disk.
     pub incarnation: u64,
     /// Rises with every report within an incarnation.
     pub counter: u64,
@@ -72,7 +91,8 @@ pub struct MineStamp {
 pub struct MineReport {
     /// The function or alias under which others look it up.
     pub function: String,
-    /// The newest value; `None` deletes it (a tombstone with its stamp stays, so that an older report cannot revive it).
+    /// The newest value; `None` deletes it (a tombstone with its stamp stays, so that an older
+    /// report cannot revive it).
     pub value: Option<Value>,
     /// Orders this report among the minion's own.
     pub stamp: MineStamp,
@@ -101,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_value_for_some_readers_is_opened_as_it_was_put_in() {
-        let readers = Target { kind: TargetKind::Compound, expression: "G@role:web or db-1".into() };
+        let readers =
+            Target { kind: TargetKind::Compound, expression: "G@role:web or db-1".into() };
         let value = json!({ "a": [1] });
         assert_eq!(open(restrict(value.clone(), &readers)), (value.clone(), Some(readers)));
         assert_eq!(open(value.clone()), (value, None));
@@ -114,7 +135,10 @@ mod tests {
         assert_eq!(held(json!({ ALLOW: "web-*" })).1, Some(Target::glob("web-*")));
         for unclear in [json!({ ALLOW: "web-*", ALLOW_KIND: "pillar" }), json!({ ALLOW: 5 })] {
             let readers = held(unclear.clone()).1.expect("readers are limited");
-            assert!(readers.matcher(&mut crate::target::Budget::full()).is_err(), "{unclear}: {readers:?}");
+            assert!(
+                readers.matcher(&mut crate::target::Budget::full()).is_err(),
+                "{unclear}: {readers:?}"
+            );
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Pillar, labels and secrets as they cross a process: to a minion over its session, and to operators through the API.
+//! Pillar, labels and secrets as they cross a process: to a minion over its session, and to
+//! operators through the API.
 //!
-//! **Invariants.** A request for pillar names no minion, no grain and no revision: the session says who asks, and the truth says
-//! the rest. No type that holds a secret prints it with `Debug`.
+//! **Invariants.** A request for pillar names no minion, no grain and no revision: the session says
+//! who asks, and the truth says the rest. No type that holds a secret prints it with `Debug`.
 
 use crate::access::AccessError;
 use crate::codec::Encoded;
@@ -65,7 +66,8 @@ pub fn check_labels(labels: &Labels) -> Result<(), LabelsError> {
 /// A minion asks for a part of its pillar.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PillarRequest {
-    /// The job that needs it, whose revisions count, and whose `pillar=` does if an admin gave it. `None` for the current revisions.
+    /// The job that needs it, whose revisions count, and whose `pillar=` does if an admin gave it.
+    /// `None` for the current revisions.
     pub job: Option<JobId>,
     /// `pillarenv`; `None` for all environments.
     pub environment: Option<Environment>,
@@ -102,7 +104,8 @@ impl fmt::Debug for PillarPart {
 /// Everything that masters tell one minion alone.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Pillar {
-    /// The pillar, as `saltern_sls::data::pack` writes it: plain JSON would lose bytes, and keys that are numbers.
+    /// The pillar, as `saltern_sls::data::pack` writes it: plain JSON would lose bytes, and keys
+    /// that are numbers.
     pub data: Value,
     /// The minion's labels.
     pub labels: Labels,
@@ -118,7 +121,8 @@ impl Encoded for Pillar {
     const KIND: u8 = 110;
 }
 
-/// The minions that are given a secret: those that meet all that is named. If nothing is named, none.
+/// The minions that are given a secret: those that meet all that is named. If nothing is named,
+/// none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Readers {
@@ -131,14 +135,18 @@ pub struct Readers {
 impl Readers {
     /// Whether this minion is one of them.
     pub fn include(&self, minion: &MinionId, labels: &Labels) -> bool {
-        let by_id = self.minions.is_empty() || self.minions.iter().any(|glob| Glob::new(glob).matches(minion.as_str()));
+        let by_id = self.minions.is_empty()
+            || self.minions.iter().any(|glob| Glob::new(glob).matches(minion.as_str()));
         let by_label = self.labels.iter().all(|(name, value)| labels.get(name) == Some(value));
         *self != Self::default() && by_id && by_label
     }
 
     /// Refuses patterns and labels that no minion can fit.
     pub fn check(&self) -> Result<(), LabelsError> {
-        let as_targets = crate::access::Grant { targets: self.minions.clone(), ..crate::access::Grant::viewer() };
+        let as_targets = crate::access::Grant {
+            targets: self.minions.clone(),
+            ..crate::access::Grant::viewer()
+        };
         as_targets.check()?;
         check_labels(&self.labels)
     }
@@ -146,7 +154,8 @@ impl Readers {
 
 impl fmt::Display for Readers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let labels: Vec<String> = self.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let labels: Vec<String> =
+            self.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
         match (self.minions.join(", ").as_str(), labels.join(" and ").as_str()) {
             ("", "") => f.write_str("no minion"),
             (minions, "") => f.write_str(minions),
@@ -187,10 +196,16 @@ pub struct SetSecret {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SecretValueError {
     /// The value is so short that masking it would hide ordinary text.
-    #[error("a secret needs at least {SECRET_CHARS_MIN} characters, or it cannot be told from other text")]
+    #[error(
+        "a secret needs at least {SECRET_CHARS_MIN} characters, \
+         or it cannot be told from other text"
+    )]
     TooShort,
     /// The value is longer than the limit.
-    #[error("a secret has at most {SECRET_BYTES_MAX} bytes: encrypt the data, and make its key the secret")]
+    #[error(
+        "a secret has at most {SECRET_BYTES_MAX} bytes: encrypt the data, \
+         and make its key the secret"
+    )]
     TooLong,
 }
 
@@ -259,14 +274,16 @@ pub struct PillarReport {
     pub errors: Vec<String>,
     /// Entries of top files that a minion can obtain by inventing a grain.
     pub exposed: Vec<String>,
-    /// Secrets whose value is older than the state secret: a master that was removed since could read them.
+    /// Secrets whose value is older than the state secret: a master that was removed since could
+    /// read them.
     pub old_secrets: Vec<String>,
     /// The masters whose settings for pillar differ from those of this one.
     pub differing: Vec<String>,
     /// The environments whose top file counts only with the `pillarenv` of an admin.
     #[serde(default)]
     pub unmerged: Vec<String>,
-    /// Whether `pillar_trust_job_pillar` is on: any operator's `pillar=` can choose what a minion gets.
+    /// Whether `pillar_trust_job_pillar` is on: any operator's `pillar=` can choose what a minion
+    /// gets.
     #[serde(default)]
     pub trusts_job_pillar: bool,
     /// Whether `pillar_trust_pillarenv` is on: a minion can choose the top file of its pillar.
@@ -280,14 +297,18 @@ mod tests {
 
     #[test]
     fn a_secret_of_the_wrong_length_is_rejected() {
-        assert_eq!(check_secret(&"x".repeat(SECRET_CHARS_MIN - 1)), Err(SecretValueError::TooShort));
+        assert_eq!(
+            check_secret(&"x".repeat(SECRET_CHARS_MIN - 1)),
+            Err(SecretValueError::TooShort)
+        );
         assert_eq!(check_secret(&"x".repeat(SECRET_CHARS_MIN)), Ok(()));
         assert_eq!(check_secret(&"x".repeat(SECRET_BYTES_MAX + 1)), Err(SecretValueError::TooLong));
     }
 
     #[test]
     fn too_many_labels_are_rejected() {
-        let labels: Labels = (0..=LABELS_MAX).map(|number| (format!("label-{number}"), "on".to_owned())).collect();
+        let labels: Labels =
+            (0..=LABELS_MAX).map(|number| (format!("label-{number}"), "on".to_owned())).collect();
 
         assert!(matches!(check_labels(&labels), Err(LabelsError::TooMany(_))));
     }

@@ -1,4 +1,5 @@
-//! Plans and deployments. Both are jobs, so they have the rights, the audit log and the failover of jobs.
+//! Plans and deployments. Both are jobs, so they have the rights, the audit log and the failover of
+//! jobs.
 //!
 //! ```text
 //!   state.plan ─▶ returns: each state with its hash and its cause ─▶ state.apply_plan: the same call on the same revisions
@@ -32,11 +33,13 @@ pub const CAUSE_KEY: &str = "__cause__";
 /// What the comment of a state begins with that its plan does not cover.
 pub const REFUSED: &str = "Refused: ";
 
-/// How long a deployment waits for a minion, in milliseconds: 90 days. A minion's journal remembers each one for so long.
+/// How long a deployment waits for a minion, in milliseconds: 90 days. A minion's journal remembers
+/// each one for so long.
 pub const DEPLOY_TTL_MS: u64 = 90 * 24 * 3600 * 1000;
 
-/// Names a plan: `JID`, or `JID-MICROSECONDS` for the answers that were there so long after the job was opened. The second form
-/// keeps out what a late minion answered after the operator had read the plan.
+/// Names a plan: `JID`, or `JID-MICROSECONDS` for the answers that were there so long after the job
+/// was opened. The second form keeps out what a late minion answered after the operator had read
+/// the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct PlanId {
@@ -52,10 +55,13 @@ pub struct PlanId {
 pub struct PlanIdError(String);
 
 /// Why a state would change something.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// Tree, pillar or grains ask for something else than when it was last applied, or it never was.
+    /// Tree, pillar or grains ask for something else than when it was last applied, or it never
+    /// was.
     Intended,
     /// They ask for the same, and the host has changed.
     Drift,
@@ -108,8 +114,10 @@ impl FromStr for PlanId {
 
     fn from_str(text: &str) -> Result<Self, PlanIdError> {
         let wrong = || PlanIdError(text.chars().take(80).collect());
-        let (jid, micros) = text.split_once('-').map_or((text, None), |(jid, micros)| (jid, Some(micros)));
-        let within = micros.map(str::parse).transpose().map_err(|_| wrong())?.map(Duration::from_micros);
+        let (jid, micros) =
+            text.split_once('-').map_or((text, None), |(jid, micros)| (jid, Some(micros)));
+        let within =
+            micros.map(str::parse).transpose().map_err(|_| wrong())?.map(Duration::from_micros);
         Ok(Self { jid: jid.parse().map_err(|_| wrong())?, within })
     }
 }
@@ -131,7 +139,8 @@ impl From<PlanId> for String {
 /// The parameters that tell one deployment from another.
 pub const DEPLOYMENT_PARAMETERS: [&str; 5] = ["mods", "exclude", "saltenv", "pillarenv", "pillar"];
 
-/// What a deployment is of: its [`DEPLOYMENT_PARAMETERS`]. One supersedes another of the same scope. `None` for other calls.
+/// What a deployment is of: its [`DEPLOYMENT_PARAMETERS`]. One supersedes another of the same
+/// scope. `None` for other calls.
 pub fn deployment_scope(call: &Invocation) -> Option<String> {
     let names = |name: &str, position: usize| -> BTreeSet<String> {
         let given = call.keywords.get(name).or(call.arguments.get(position)).unwrap_or_default();
@@ -142,6 +151,7 @@ pub fn deployment_scope(call: &Invocation) -> Option<String> {
         };
         items.iter().filter(|item| !item.is_null()).flat_map(split).collect()
     };
-    let parts = DEPLOYMENT_PARAMETERS.into_iter().zip(0..).map(|(name, position)| names(name, position));
+    let parts =
+        DEPLOYMENT_PARAMETERS.into_iter().zip(0..).map(|(name, position)| names(name, position));
     (call.function == DEPLOY).then(|| serde_json::json!(parts.collect::<Vec<_>>()).to_string())
 }

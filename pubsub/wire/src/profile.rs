@@ -1,7 +1,8 @@
-//! How far apart masters may be: Raft's timing by profile, and which one fits a measured round trip.
+//! How far apart masters may be: Raft's timing by profile, and which one fits a measured round
+//! trip.
 //!
-//! The interval of heartbeats is also the limit of an append and of a heartbeat's answer, of which three quarters can be used:
-//! it has to be twice the 99th percentile of the round trip.
+//! The interval of heartbeats is also the limit of an append and of a heartbeat's answer, of which
+//! three quarters can be used: it has to be twice the 99th percentile of the round trip.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,20 @@ pub struct Timing {
 }
 
 /// How far apart the masters are, from near to far.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
     /// One site: round trips up to 25 ms, and next to none in practice.
@@ -35,7 +49,8 @@ pub enum Profile {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProfileChoice {
-    /// The fastest that fits what is measured; it becomes slower by itself when a master is far, and never faster.
+    /// The fastest that fits what is measured; it becomes slower by itself when a master is far,
+    /// and never faster.
     #[default]
     Auto,
     /// This one.
@@ -50,8 +65,9 @@ impl Profile {
     /// Every profile, from near to far.
     pub const ALL: [Self; 3] = [Self::Lan, Self::Metro, Self::Geo];
 
-    /// Its timing. The write gap after a leader's death is about the longest silence, a share of another one, and some round
-    /// trips: [why geo is what it is](../../../ops/docs/adr/0016-profiles-by-setting-and-restart.md).
+    /// Its timing. The write gap after a leader's death is about the longest silence, a share of
+    /// another one, and some round trips: [why geo is what it
+    /// is](../../../ops/docs/adr/0016-profiles-by-setting-and-restart.md).
     pub fn timing(self) -> Timing {
         let (heartbeat_ms, election_ms_min, election_ms_max) = match self {
             Self::Lan => (50, 200, 250),

@@ -1,4 +1,5 @@
-//! What a minion and its master say to each other inside a session (port 4506), after the handshake has proved both names.
+//! What a minion and its master say to each other inside a session (port 4506), after the handshake
+//! has proved both names.
 //!
 //! ```text
 //!   minion ── Attach ──────────────▶ master        once, first
@@ -10,7 +11,8 @@
 //!          ── Want(bytes) ──▶ / ◀── Credit(bytes)  returns beyond the window wait for their turn
 //! ```
 //!
-//! The identity of a session is what the handshake proved. No message repeats it, so none can lie about it.
+//! The identity of a session is what the handshake proved. No message repeats it, so none can lie
+//! about it.
 
 use crate::Map;
 use crate::agent::AgentReport;
@@ -19,7 +21,7 @@ use crate::crypto::Signed;
 use crate::fanout::{FanoutKey, Keepalive, Offer};
 use crate::fetch::{FileAnswer, FileCall};
 use crate::freshness::{FreshnessProof, Nonce};
-use crate::id::{JobId, MasterId, Ordinal, LogIndex};
+use crate::id::{JobId, LogIndex, MasterId, Ordinal};
 use crate::io::{Address, Capability};
 use crate::job::{Recorded, ReturnPart};
 use crate::master::MasterList;
@@ -36,7 +38,8 @@ pub enum ToMaster {
     Ping {
         /// Chosen by the minion, rising.
         sequence: u64,
-        /// The shortest of the last few round trips, in microseconds: for people who look at a list.
+        /// The shortest of the last few round trips, in microseconds: for people who look at a
+        /// list.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         round_trip_us: Option<u64>,
     },
@@ -49,8 +52,8 @@ pub enum ToMaster {
         /// What is asked.
         call: Call,
     },
-    /// So many bytes of returns wait that may not be sent unasked. Said only to a master that has sent [`ToMinion::Credit`],
-    /// and again only after the next one.
+    /// So many bytes of returns wait that may not be sent unasked. Said only to a master that has
+    /// sent [`ToMinion::Credit`], and again only after the next one.
     Want {
         /// How many, about.
         bytes: u64,
@@ -59,9 +62,11 @@ pub enum ToMaster {
     Role(SessionRole),
     /// What the agent says of itself has changed since it attached.
     Report(AgentReport),
-    /// Asks that its pending key be accepted. Said once; a new [`ToMinion::KeyStatus`] is the answer, if there is one.
+    /// Asks that its pending key be accepted. Said once; a new [`ToMinion::KeyStatus`] is the
+    /// answer, if there is one.
     Enrol(Vec<crate::enrolment::Proof>),
-    /// Which master list is the newest? Answered by [`ToMinion::Newest`] once a majority of the masters has signed it.
+    /// Which master list is the newest? Answered by [`ToMinion::Newest`] once a majority of the
+    /// masters has signed it.
     AskNewest {
         /// Drawn by the minion, for this question.
         #[serde(with = "serde_bytes")]
@@ -86,10 +91,12 @@ pub struct Attach {
     /// BLAKE3 of the encoded grains that it last reported, to save sending them again.
     #[serde(with = "serde_bytes")]
     pub facts_digest: [u8; 32],
-    /// Whether it sends returns by credit: not more than [`crate::limits::RETURN_WINDOW_BYTES`] of them unasked.
+    /// Whether it sends returns by credit: not more than [`crate::limits::RETURN_WINDOW_BYTES`] of
+    /// them unasked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub credit: bool,
-    /// What this session is to the minion. Absent in what older minions send, whose only session it is.
+    /// What this session is to the minion. Absent in what older minions send, whose only session it
+    /// is.
     #[serde(default, skip_serializing_if = "SessionRole::is_ordinary")]
     pub role: SessionRole,
     /// The newest feature level that the minion's build knows: what it may be told.
@@ -99,7 +106,8 @@ pub struct Attach {
     pub agent: AgentReport,
 }
 
-/// What a session is to its minion, which has at most two: the one that it works through, and one that waits.
+/// What a session is to its minion, which has at most two: the one that it works through, and one
+/// that waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionRole {
     /// The minion works through it: it gets offers and the fan-out, and makes calls.
@@ -154,7 +162,8 @@ pub enum MoveReason {
 
 impl MoveReason {
     /// All of them, in the order in which they are shown.
-    pub const ALL: [Self; 5] = [Self::Lost, Self::Useless, Self::Drain, Self::Failback, Self::Asked];
+    pub const ALL: [Self; 5] =
+        [Self::Lost, Self::Useless, Self::Drain, Self::Failback, Self::Asked];
 
     /// The word for it.
     pub fn name(self) -> &'static str {
@@ -173,8 +182,8 @@ impl MoveReason {
 pub enum Call {
     /// These jobs are in my journal, on disk. Replied by [`Answer::Done`] once replicated.
     Accept(Vec<JobId>),
-    /// Accepts a batched job, and asks whether the minion may start it. Replied by [`Answer::Slot`] once the acceptance is
-    /// committed and applied.
+    /// Accepts a batched job, and asks whether the minion may start it. Replied by [`Answer::Slot`]
+    /// once the acceptance is committed and applied.
     ClaimSlot(JobId),
     /// Parts of returns. Replied by [`Answer::Recorded`] once committed, in the same order.
     Return(Vec<ReturnPart>),
@@ -195,7 +204,8 @@ pub enum Call {
     Pillar(crate::pillar::PillarRequest),
     /// What did I answer to this plan? Replied by [`Answer::Plan`].
     Plan(crate::plan::PlanId),
-    /// Open a job of my `startup_states`, once for the agent of this number. Replied by [`Answer::Done`].
+    /// Open a job of my `startup_states`, once for the agent of this number. Replied by
+    /// [`Answer::Done`].
     Startup(u64, crate::plan::Startup),
 }
 
@@ -249,9 +259,11 @@ pub enum ToMinion {
     /// The newest master list, when the minion's is older.
     #[serde(rename = "Directory")]
     MasterList(Signed<MasterList>),
-    /// Which master list is the newest, as a majority of the masters says. The master list itself is sent before it.
+    /// Which master list is the newest, as a majority of the masters says. The master list itself
+    /// is sent before it.
     Newest(FreshnessProof),
-    /// Its labels, for `grains.*`. Said when it is seated and when they change, unless it never had any.
+    /// Its labels, for `grains.*`. Said when it is seated and when they change, unless it never had
+    /// any.
     Labels(crate::pillar::Labels),
     /// The right to listen to the fan-out, with its key.
     Grant(Grant),
@@ -259,8 +271,8 @@ pub enum ToMinion {
     Rekey(FanoutKey),
     /// A job that the minion still owes an answer for.
     Offer(Offer),
-    /// A keepalive for a minion that has reported [`AgentReport::fanout_error`]. The first one confirms that the master now sends
-    /// every job through the session.
+    /// A keepalive for a minion that has reported [`AgentReport::fanout_error`]. The first one
+    /// confirms that the master now sends every job through the session.
     Keepalive(Keepalive),
     /// Answer to a ping.
     Pong {
@@ -278,13 +290,14 @@ pub enum ToMinion {
         /// The answer.
         result: Result<Answer, CallError>,
     },
-    /// Returns of so many bytes may be sent beyond the window, in place of what was left of an earlier credit. The first one
-    /// of a session is of none: it says that the master gives credit.
+    /// Returns of so many bytes may be sent beyond the window, in place of what was left of an
+    /// earlier credit. The first one of a session is of none: it says that the master gives credit.
     Credit {
         /// How many.
         bytes: u64,
     },
-    /// An agent with another number has, or had, a session under this key. The minion repeats it in its [`AgentReport`].
+    /// An agent with another number has, or had, a session under this key. The minion repeats it in
+    /// its [`AgentReport`].
     OtherAgent {
         /// That agent's number.
         number: u64,
@@ -296,17 +309,19 @@ pub enum ToMinion {
         /// How long to stay away from this master, in milliseconds.
         retry_after_ms: u64,
     },
-    /// Said on a standby session: the master of the primary one does not answer the others. The minion asks that one once
-    /// more before it believes it.
+    /// Said on a standby session: the master of the primary one does not answer the others. The
+    /// minion asks that one once more before it believes it.
     Promote {
         /// The master that does not answer.
         peer: MasterId,
-        /// When it is this minion's turn, in milliseconds: those of one dead master do not all come at once.
+        /// When it is this minion's turn, in milliseconds: those of one dead master do not all come
+        /// at once.
         slot_ms: u64,
     },
     /// Work through another master, which is to be reached before this session is left.
     Move {
-        /// Which one; the minion chooses if none is named. Said on a standby session, it is that session's own master.
+        /// Which one; the minion chooses if none is named. Said on a standby session, it is that
+        /// session's own master.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         to: Option<MasterId>,
         /// Why.
@@ -314,8 +329,8 @@ pub enum ToMinion {
         /// How long the minion may take, in milliseconds; then it stays where it is.
         within_ms: u64,
     },
-    /// A long message of the minion is still arriving. The minion's pings wait behind that message, so this notice takes the
-    /// place of pongs.
+    /// A long message of the minion is still arriving. The minion's pings wait behind that message,
+    /// so this notice takes the place of pongs.
     Receiving,
 }
 
@@ -346,8 +361,9 @@ pub enum KeyStatus {
 /// The right to listen to one master's fan-out.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The master's own address for it. A minion uses only the port, with the host at which it reached the session, because the
-    /// master cannot know how it is reached from the minion's network.
+    /// The master's own address for it. A minion uses only the port, with the host at which it
+    /// reached the session, because the master cannot know how it is reached from the minion's
+    /// network.
     pub address: Address,
     /// Admits its holder to the fan-out, once.
     pub capability: Capability,

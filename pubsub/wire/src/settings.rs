@@ -31,7 +31,8 @@ pub struct Settings {
     pub auth_max_stale_seconds: u64,
     /// Whether new keys are accepted without an operator. For test beds.
     pub auto_accept: bool,
-    /// How fast a master sends a snapshot to another one at most, in MiB per second; 0 for as fast as it goes.
+    /// How fast a master sends a snapshot to another one at most, in MiB per second; 0 for as fast
+    /// as it goes.
     pub snapshot_mib_per_second: u64,
     /// How far apart the masters are: `auto`, `lan`, `metro` or `geo`.
     pub profile: ProfileChoice,
@@ -39,31 +40,40 @@ pub struct Settings {
     pub timing: Profile,
     /// The region whose masters are to lead; empty for none.
     pub preferred_region: String,
-    /// How long a master of that region has to be well before it is given the leadership, in seconds.
+    /// How long a master of that region has to be well before it is given the leadership, in
+    /// seconds.
     pub preferred_region_seconds: u64,
-    /// Whether a voter that is gone for `auto_replace_seconds` gives its vote to a learner of its region that has caught up.
+    /// Whether a voter that is gone for `auto_replace_seconds` gives its vote to a learner of its
+    /// region that has caught up.
     pub auto_replace: bool,
-    /// How long a voter must have been out of reach before it is replaced, in seconds of the leader's own clock.
+    /// How long a voter must have been out of reach before it is replaced, in seconds of the
+    /// leader's own clock.
     pub auto_replace_seconds: u64,
-    /// Voters that must answer after a replacement: with fewer, no master is replaced without an operator.
+    /// Voters that must answer after a replacement: with fewer, no master is replaced without an
+    /// operator.
     pub min_voters: u32,
-    /// How long a draining master takes to ask its minions to move, one after the other, in milliseconds.
+    /// How long a draining master takes to ask its minions to move, one after the other, in
+    /// milliseconds.
     pub drain_spread_ms: u64,
-    /// How long a minion may leave a job unaccepted before it is offered to it again for the first time, in milliseconds. The
-    /// time doubles with every further offer, three times.
+    /// How long a minion may leave a job unaccepted before it is offered to it again for the first
+    /// time, in milliseconds. The time doubles with every further offer, three times.
     pub offer_again_ms: u64,
-    /// How many minions a second each master lets attach at most; 0 for as many as it has measured that it can.
+    /// How many minions a second each master lets attach at most; 0 for as many as it has measured
+    /// that it can.
     pub attach_per_second: u32,
-    /// Over how long the minions of a master that dies spread their first attempts at the others, at most, in milliseconds; 0 for
-    /// not at all. What is left after that, slots do. Minions obey half a minute and no more.
+    /// Over how long the minions of a master that dies spread their first attempts at the others,
+    /// at most, in milliseconds; 0 for not at all. What is left after that, slots do. Minions obey
+    /// half a minute and no more.
     pub reconnect_window_ms_max: u64,
-    /// How long a master has to be well before minions that would rather be there come back to it, in seconds.
+    /// How long a master has to be well before minions that would rather be there come back to it,
+    /// in seconds.
     pub failback_seconds: u64,
     /// How many minions come back to one master a second, at most.
     pub failback_per_second: u32,
     /// How long who did what is kept, in seconds of logical time.
     pub audit_keep_seconds: u64,
-    /// Requests a second that one token, and one address, gets from one master; 0 for as many as it asks. Not for the socket.
+    /// Requests a second that one token, and one address, gets from one master; 0 for as many as it
+    /// asks. Not for the socket.
     pub api_requests_per_second: u32,
     /// Whether operators who administer may make drills: faults on purpose, for a while.
     pub drills_allowed: bool,
@@ -85,7 +95,8 @@ impl Default for Settings {
             keepalive_interval_ms: 5_000,
             auth_max_stale_seconds: 24 * 3600,
             auto_accept: false,
-            // Half of what a gigabit network carries: the rest belongs to entries, jobs and heartbeats.
+            // Half of what a gigabit network carries: the rest belongs to entries, jobs and
+            // heartbeats.
             snapshot_mib_per_second: 64,
             profile: ProfileChoice::Auto,
             timing: Profile::Lan,
@@ -133,7 +144,8 @@ pub enum SettingError {
     },
 }
 
-/// A key in a master's configuration that is not in effect, because the cluster's setting has another value.
+/// A key in a master's configuration that is not in effect, because the cluster's setting has
+/// another value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OverriddenSetting {
     name: String,
@@ -145,14 +157,21 @@ impl OverriddenSetting {
     /// Says how to make the configuration and the cluster agree.
     pub fn remedy(&self) -> String {
         let Self { name, configured, .. } = self;
-        format!("run `saltern config set {name} {configured}`, or remove the key and restart this master")
+        format!(
+            "run `saltern config set {name} {configured}`, or remove the key and restart this \
+             master"
+        )
     }
 }
 
 impl fmt::Display for OverriddenSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, configured, effective } = self;
-        write!(f, "this master's configuration has `{name}: {configured}`, but the cluster's setting is {effective}")
+        write!(
+            f,
+            "this master's configuration has `{name}: {configured}`, \
+             but the cluster's setting is {effective}"
+        )
     }
 }
 
@@ -166,7 +185,11 @@ impl Settings {
     pub fn overridden(&self, configured: &ConfiguredSettings) -> Vec<OverriddenSetting> {
         let compare = |(name, configured): (&String, &crate::Value)| {
             let effective = self.get(name).filter(|effective| effective != configured)?;
-            Some(OverriddenSetting { name: name.clone(), configured: configured.clone(), effective })
+            Some(OverriddenSetting {
+                name: name.clone(),
+                configured: configured.clone(),
+                effective,
+            })
         };
         configured.iter().filter_map(compare).collect()
     }
@@ -179,11 +202,17 @@ impl Settings {
             cause: cause.to_string(),
         };
         let mut all = serde_json::to_value(self).map_err(|error| refuse(&error))?;
-        let known = all.as_object().map(|map| map.keys().cloned().collect::<Vec<_>>().join(", ")).unwrap_or_default();
-        let Some(slot) = all.get_mut(name) else { return Err(SettingError::Unknown { name: name.into(), known }) };
+        let known = all
+            .as_object()
+            .map(|map| map.keys().cloned().collect::<Vec<_>>().join(", "))
+            .unwrap_or_default();
+        let Some(slot) = all.get_mut(name) else {
+            return Err(SettingError::Unknown { name: name.into(), known });
+        };
         *slot = value.clone();
         let mut changed: Self = serde_json::from_value(all).map_err(|error| refuse(&error))?;
-        // A profile that was chosen is in force; one that is left to measuring stays what it came to so far.
+        // A profile that was chosen is in force; one that is left to measuring stays what it came
+        // to so far.
         if name == "profile" {
             changed.timing = changed.profile.fixed().unwrap_or(changed.timing);
         }
@@ -200,13 +229,25 @@ mod tests {
     fn one_setting_changes_and_the_rest_stay() {
         let changed = Settings::default().with("job_ttl_ms", &json!(5)).expect("fits");
         assert_eq!(changed, Settings { job_ttl_ms: 5, ..Settings::default() });
-        let unknown = Settings::default().with("jobttl", &json!(5)).expect_err("no such setting").to_string();
+        let unknown =
+            Settings::default().with("jobttl", &json!(5)).expect_err("no such setting").to_string();
         assert!(unknown.contains("job_ttl_ms"), "{unknown}");
         let geo = Settings::default().with("profile", &json!("geo")).expect("fits");
-        assert_eq!((geo.profile, geo.timing), (ProfileChoice::Geo, Profile::Geo), "a chosen profile is in force");
+        assert_eq!(
+            (geo.profile, geo.timing),
+            (ProfileChoice::Geo, Profile::Geo),
+            "a chosen profile is in force"
+        );
         let auto = geo.with("profile", &json!("auto")).expect("fits");
-        assert_eq!((auto.profile, auto.timing), (ProfileChoice::Auto, Profile::Geo), "until something is measured");
-        let wrong = Settings::default().with("job_ttl_ms", &json!("soon")).expect_err("no number").to_string();
+        assert_eq!(
+            (auto.profile, auto.timing),
+            (ProfileChoice::Auto, Profile::Geo),
+            "until something is measured"
+        );
+        let wrong = Settings::default()
+            .with("job_ttl_ms", &json!("soon"))
+            .expect_err("no number")
+            .to_string();
         assert!(wrong.contains("soon"), "{wrong}");
     }
 }

@@ -6,13 +6,17 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// Logical time of the truth: microseconds since 1970-01-01 UTC, stamped by the leader and strictly rising from one log
-/// entry to the next. It follows the masters' wall clocks slowly; nothing compares clocks of two machines.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+/// Logical time of the truth: microseconds since 1970-01-01 UTC, stamped by the leader and strictly
+/// rising from one log entry to the next. It follows the masters' wall clocks slowly; nothing
+/// compares clocks of two machines.
+#[derive(
+    Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(transparent)]
 pub struct LogicalTime(u64);
 
-/// One past the last microsecond that four-digit years can name: 9999-12-31T23:59:59.999999Z is the last.
+/// One past the last microsecond that four-digit years can name: 9999-12-31T23:59:59.999999Z is the
+/// last.
 const MICROS_END: u64 = 253_402_300_800_000_000;
 
 impl LogicalTime {
@@ -55,13 +59,14 @@ impl LogicalTime {
     }
 }
 
-/// Year, month and day of a day number since the epoch. Howard Hinnant, "chrono-compatible low-level date algorithms",
-/// `civil_from_days`, restricted to days since 1970.
+/// Year, month and day of a day number since the epoch. Howard Hinnant, "chrono-compatible
+/// low-level date algorithms", `civil_from_days`, restricted to days since 1970.
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let era = shifted / 146_097;
     let day_of_era = shifted % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let year_of_era =
+        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month_shifted = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * month_shifted + 2) / 5 + 1;
@@ -91,12 +96,17 @@ impl fmt::Debug for LogicalTime {
 
 /// The units in which [`human`] writes a duration, largest first: each with its name, its length in
 /// microseconds, and the count from which it is used.
-const UNITS: [(&str, u64, u64); 4] =
-    [("days", 86_400_000_000, 2), ("h", 3_600_000_000, 2), ("min", 60_000_000, 2), ("s", 1_000_000, 1)];
+const UNITS: [(&str, u64, u64); 4] = [
+    ("days", 86_400_000_000, 2),
+    ("h", 3_600_000_000, 2),
+    ("min", 60_000_000, 2),
+    ("s", 1_000_000, 1),
+];
 
 /// Formats `duration` in the unit that suits its length, such as `250 ms`, `2.5 s` or `10 min`.
 ///
-/// A count below 100 has one decimal, unless that decimal is zero. The rest is cut off, not rounded.
+/// A count below 100 has one decimal, unless that decimal is zero. The rest is cut off, not
+/// rounded.
 pub fn human(duration: Duration) -> String {
     let micros = cast::micros(duration);
     let (unit, unit_micros) = UNITS
@@ -106,7 +116,11 @@ pub fn human(duration: Duration) -> String {
 
     let count = micros / unit_micros;
     let tenths = micros % unit_micros * 10 / unit_micros;
-    if count < 100 && tenths > 0 { format!("{count}.{tenths} {unit}") } else { format!("{count} {unit}") }
+    if count < 100 && tenths > 0 {
+        format!("{count}.{tenths} {unit}")
+    } else {
+        format!("{count} {unit}")
+    }
 }
 
 /// Formats a duration of `millis` milliseconds as [`human`] does.
@@ -116,8 +130,8 @@ pub fn human_millis(millis: u64) -> String {
 
 /// Formats a latency of `micros` microseconds as milliseconds, such as `1.25 ms`.
 ///
-/// The unit and the number of `decimals` (at most 3) are fixed, so that latencies in a column can be
-/// compared. The rest is cut off, not rounded.
+/// The unit and the number of `decimals` (at most 3) are fixed, so that latencies in a column can
+/// be compared. The rest is cut off, not rounded.
 pub fn latency(micros: u64, decimals: usize) -> String {
     let millis = micros / 1_000;
     if decimals == 0 {

@@ -1,4 +1,5 @@
-//! W3C trace context: under which trace a job runs, from the client that submitted it down to the minion.
+//! W3C trace context: under which trace a job runs, from the client that submitted it down to the
+//! minion.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -13,7 +14,8 @@ const CHARS: usize = 2 + 1 + 32 + 1 + 16 + 1 + 2;
 /// An invalid traceparent. The receiver goes on without a trace, as the W3C recommends.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is no traceparent: write 00-TRACE-PARENT-FLAGS with 32, 16 and 2 lower-case hexadecimal digits, not all zero"
+    "this is no traceparent: write 00-TRACE-PARENT-FLAGS with 32, \
+     16 and 2 lower-case hexadecimal digits, not all zero"
 )]
 pub struct TraceError;
 
@@ -45,12 +47,18 @@ impl FromStr for TraceParent {
 
     fn from_str(text: &str) -> Result<Self, TraceError> {
         let digits = |part: &str, length: usize| {
-            part.len() == length && part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+            part.len() == length
+                && part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
         };
-        let real = |part: &str, length: usize| digits(part, length) && part.bytes().any(|byte| byte != b'0');
-        let parts: Vec<&str> = if text.len() == CHARS { text.split('-').collect() } else { Vec::new() };
+        let real = |part: &str, length: usize| {
+            digits(part, length) && part.bytes().any(|byte| byte != b'0')
+        };
+        let parts: Vec<&str> =
+            if text.len() == CHARS { text.split('-').collect() } else { Vec::new() };
         match parts.as_slice() {
-            ["00", trace, parent, flags] if real(trace, 32) && real(parent, 16) && digits(flags, 2) => {
+            ["00", trace, parent, flags]
+                if real(trace, 32) && real(parent, 16) && digits(flags, 2) =>
+            {
                 Ok(Self(text.to_owned()))
             }
             _ => Err(TraceError),

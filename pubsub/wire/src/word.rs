@@ -4,7 +4,10 @@ use crate::limits::LABEL_BYTES_MAX;
 
 /// The error for a text that is not a plain word.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{shown:?} is no {what}: use up to {LABEL_BYTES_MAX} of a-z A-Z 0-9 . _ - and /, a letter or digit first")]
+#[error(
+    "{shown:?} is no {what}: use up to {LABEL_BYTES_MAX} of a-z A-Z 0-9 . \
+     _ - and /, a letter or digit first"
+)]
 pub struct WordError {
     /// The beginning of the rejected text.
     shown: String,
@@ -12,7 +15,8 @@ pub struct WordError {
     what: String,
 }
 
-/// Checks the name of a secret, or the name or value of a label. `what` says which, for the message.
+/// Checks the name of a secret, or the name or value of a label. `what` says which, for the
+/// message.
 ///
 /// Fails if `word` is too long, or would need quoting in a target, a path or YAML.
 pub fn check_word(what: &str, word: &str) -> Result<(), WordError> {

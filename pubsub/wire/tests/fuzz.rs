@@ -1,23 +1,24 @@
-//! Fuzz targets of everything that is read from outside by this crate's own public functions. How they work, and how to run
-//! them for long: `saltern_wire::testing::fuzz`.
+//! Fuzz targets of everything that is read from outside by this crate's own public functions. How
+//! they work, and how to run them for long: `saltern_wire::testing::fuzz`.
 
 use roaring::RoaringBitmap;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
 use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
-use saltern_wire::testing::fuzz::{Limits, Verdict};
 use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, Recorded, ReturnPart};
 use saltern_wire::level::LEVEL;
-use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
 use saltern_wire::session::{
-    Answer, Attach, Call, Grant, KeyStatus, MoveReason, CallError, SessionRole, ToMaster, ToMinion,
+    Answer, Attach, Call, CallError, Grant, KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion,
 };
 use saltern_wire::target::{Budget, Target, TargetKind};
+use saltern_wire::testing::fuzz::{Limits, Verdict};
 use saltern_wire::{
-    ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, LogIndex, Value, fuzz, keep,
+    ClusterId, JobId, LogIndex, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
+    fuzz, keep,
 };
 use std::fmt::{Debug, Display};
 use std::path::Path;
@@ -33,7 +34,8 @@ fn jid() -> JobId {
 }
 
 fn map() -> Map {
-    let value = serde_json::json!({"os": "Debian", "n": [1, -2, 3.5, null, true], "nested": {"a": "b"}});
+    let value =
+        serde_json::json!({"os": "Debian", "n": [1, -2, 3.5, null, true], "nested": {"a": "b"}});
     value.as_object().cloned().unwrap_or_default()
 }
 
@@ -79,7 +81,13 @@ fn keepalive() -> Keepalive {
 }
 
 fn outcome() -> Outcome {
-    Outcome { kind: OutcomeKind::Finished, success: true, retcode: -1, value: Value::Object(map()), duration_ms: 7 }
+    Outcome {
+        kind: OutcomeKind::Finished,
+        success: true,
+        retcode: -1,
+        value: Value::Object(map()),
+        duration_ms: 7,
+    }
 }
 
 fn key(epoch: u32) -> FanoutKey {
@@ -98,7 +106,8 @@ fn certificate() -> Certificate {
 
 fn master_list() -> MasterList {
     let at = |port| Address::new("10.0.0.1", port);
-    let endpoints = Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) };
+    let endpoints =
+        Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) };
     let record = MasterRecord {
         id: MasterId(7),
         name: "m1".into(),
@@ -121,9 +130,9 @@ fn master_list() -> MasterList {
     }
 }
 
-/// The encoding of `value`, once the bytes that the first version wrote for it were read and meant the same. A fixture is never
-/// changed, only added (`UPDATE_FIXTURES=1` writes the ones that are missing): a master or minion of that version may be on the
-/// other side.
+/// The encoding of `value`, once the bytes that the first version wrote for it were read and meant
+/// the same. A fixture is never changed, only added (`UPDATE_FIXTURES=1` writes the ones that are
+/// missing): a master or minion of that version may be on the other side.
 fn frozen<T: Encoded + PartialEq + Debug>(name: &str, value: &T) -> Vec<u8> {
     let path = format!("{}/tests/fixtures/frame-1-{name}.bin", env!("CARGO_MANIFEST_DIR"));
     if !Path::new(&path).exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
@@ -145,7 +154,11 @@ fn decodes<T: Encoded + PartialEq + Debug>(bytes: &[u8]) -> bool {
 #[test]
 fn fuzz_broadcast() {
     keep!("broadcast", "job", frozen("broadcast-job", &Broadcast::Job(offer())));
-    keep!("broadcast", "keepalive", frozen("broadcast-keepalive", &Broadcast::Keepalive(keepalive())));
+    keep!(
+        "broadcast",
+        "keepalive",
+        frozen("broadcast-keepalive", &Broadcast::Keepalive(keepalive()))
+    );
     fuzz!("broadcast", decodes::<Broadcast>);
 }
 
@@ -192,14 +205,22 @@ fn fuzz_to_master() {
         }
     };
     keep!("to_master", "attach", frozen("to_master-attach", &ToMaster::Attach(attach(false))));
-    keep!("to_master", "attach_credit", frozen("to_master-attach_credit", &ToMaster::Attach(attach(true))));
+    keep!(
+        "to_master",
+        "attach_credit",
+        frozen("to_master-attach_credit", &ToMaster::Attach(attach(true)))
+    );
     keep!("to_master", "want", frozen("to_master-want", &ToMaster::Want { bytes: 3 << 20 }));
     let waits = SessionRole::Standby { primary: MasterId(2), preferred: true };
     let standby = Attach { role: waits, ..attach(false) };
     keep!("to_master", "standby", frozen("to_master-standby", &ToMaster::Attach(standby)));
     let works = SessionRole::Primary { moved: Some(MoveReason::Lost) };
     keep!("to_master", "role", frozen("to_master-role", &ToMaster::Role(works)));
-    keep!("to_master", "ping", frozen("to_master-ping", &ToMaster::Ping { sequence: 1, round_trip_us: None }));
+    keep!(
+        "to_master",
+        "ping",
+        frozen("to_master-ping", &ToMaster::Ping { sequence: 1, round_trip_us: None })
+    );
     let parts = ReturnPart::split(jid(), &outcome()).expect("it is small");
     let stamp = MineStamp { incarnation: 5, counter: 1 };
     let value = Some(serde_json::json!(["10.0.0.1"]));
@@ -220,10 +241,12 @@ fn fuzz_to_master() {
 
 #[test]
 fn fuzz_to_minion() {
-    let grant = Grant { address: Address::new("m1", 4505), capability: Capability([8; 16]), key: key(1) };
+    let grant =
+        Grant { address: Address::new("m1", 4505), capability: Capability([8; 16]), key: key(1) };
     let stamp = MineStamp { incarnation: 5, counter: 1 };
     let minion = MinionId::new("web-1").expect("valid");
-    let entry = MineEntry { minion, function: "x.y".into(), value: Value::Null, stamp, readers: None };
+    let entry =
+        MineEntry { minion, function: "x.y".into(), value: Value::Null, stamp, readers: None };
     let reply = |result| ToMinion::Reply { sequence: 1, revision: LogIndex(9), result };
     for (name, message) in [
         ("standing", ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: Ordinal(4) })),
@@ -239,7 +262,10 @@ fn fuzz_to_minion() {
         ("credit", ToMinion::Credit { bytes: 1 << 20 }),
         ("bye", ToMinion::Bye { reason: "drain".into(), retry_after_ms: 5 }),
         ("promote", ToMinion::Promote { peer: MasterId(2), slot_ms: 40 }),
-        ("move", ToMinion::Move { to: Some(MasterId(3)), reason: MoveReason::Asked, within_ms: 9000 }),
+        (
+            "move",
+            ToMinion::Move { to: Some(MasterId(3)), reason: MoveReason::Asked, within_ms: 9000 },
+        ),
     ] {
         keep!("to_minion", name, frozen(&format!("to_minion-{name}"), &message));
     }
@@ -250,21 +276,30 @@ fn fuzz_to_minion() {
 fn fuzz_fanout_frame() {
     const NOW: Duration = Duration::from_secs(100);
     let mut sealer = FrameSealer::new(key(1), master());
-    let genuine =
-        [Broadcast::Keepalive(keepalive()), Broadcast::Job(offer())].map(|said| sealer.seal(&said).expect("short"));
+    let genuine = [Broadcast::Keepalive(keepalive()), Broadcast::Job(offer())]
+        .map(|said| sealer.seal(&said).expect("short"));
     keep!("fanout_frame", "keepalive", genuine[0]);
     keep!("fanout_frame", "job", genuine[1]);
     let public_key = master().public_key();
     fuzz!("fanout_frame", |bytes: &[u8]| {
         let opened = FrameOpener::new(public_key, key(1)).open(bytes, NOW);
-        assert!(opened.is_err() || genuine.iter().any(|frame| frame == bytes), "a forged frame opened: {opened:?}");
+        assert!(
+            opened.is_err() || genuine.iter().any(|frame| frame == bytes),
+            "a forged frame opened: {opened:?}"
+        );
         opened.is_ok()
     });
 }
 
 #[test]
 fn fuzz_target() {
-    let kinds = [TargetKind::Glob, TargetKind::Regex, TargetKind::List, TargetKind::Grain, TargetKind::Compound];
+    let kinds = [
+        TargetKind::Glob,
+        TargetKind::Regex,
+        TargetKind::List,
+        TargetKind::Grain,
+        TargetKind::Compound,
+    ];
     for (kind, name, expression) in [
         (0_u8, "glob", "web-[0-9]*.example.?"),
         (1, "regex", "web-(1|2)\\d+[a-z]{1,3}"),
@@ -284,11 +319,17 @@ fn fuzz_target() {
 
         let mut budget = Budget::full();
         let mut compiled = None;
-        let kept = allocation_counter::measure(|| compiled = Some(target.job_matcher(&mut budget))).bytes_current;
+        let kept = allocation_counter::measure(|| compiled = Some(target.job_matcher(&mut budget)))
+            .bytes_current;
         let accepted = match compiled.expect("it ran") {
             Ok(matcher) => {
-                assert!(kept <= budget.bytes() as i64, "it holds {kept} bytes and was charged for {}", budget.bytes());
-                ids.iter().all(|id| matcher.decides(id, &grains, Some(&grains), &mut budget).is_ok())
+                assert!(
+                    kept <= budget.bytes() as i64,
+                    "it holds {kept} bytes and was charged for {}",
+                    budget.bytes()
+                );
+                ids.iter()
+                    .all(|id| matcher.decides(id, &grains, Some(&grains), &mut budget).is_ok())
             }
             Err(error) => {
                 assert!(!error.to_string().is_empty());
@@ -296,8 +337,13 @@ fn fuzz_target() {
             }
         };
 
-        let has_regex = kind == TargetKind::Regex || ["E@", "J@"].iter().any(|word| target.expression.contains(word));
-        assert!(has_regex || budget.steps() <= 1_000 + 1_000 * bytes.len() as u64, "{} steps", budget.steps());
+        let has_regex = kind == TargetKind::Regex
+            || ["E@", "J@"].iter().any(|word| target.expression.contains(word));
+        assert!(
+            has_regex || budget.steps() <= 1_000 + 1_000 * bytes.len() as u64,
+            "{} steps",
+            budget.steps()
+        );
         Verdict { accepted, steps: budget.steps() }
     });
 }
@@ -306,7 +352,10 @@ fn fuzz_target() {
 fn reads<T: FromStr + Display + PartialEq + Debug>(text: &str) -> bool {
     let Ok(value) = text.parse::<T>() else { return false };
     let again = value.to_string();
-    assert!(again.parse::<T>().is_ok_and(|same| same == value), "{text:?} is read as {value:?}, written as {again:?}");
+    assert!(
+        again.parse::<T>().is_ok_and(|same| same == value),
+        "{text:?} is read as {value:?}, written as {again:?}"
+    );
     true
 }
 

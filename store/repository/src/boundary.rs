@@ -1,15 +1,18 @@
 //! The one rule for links in a directory of the host that is read as a tree.
 //!
-//! The reader of a tree can usually read more than its author, who can put a link anywhere in it. So **a link may lead only into
-//! the directories that were named**: those of the tree, and the link targets that an option or a setting adds. What is left out
-//! of a directory (`.git` and ignored paths) does not count as named.
+//! The reader of a tree can usually read more than its author, who can put a link anywhere in it.
+//! So **a link may lead only into the directories that were named**: those of the tree, and the
+//! link targets that an option or a setting adds. What is left out of a directory (`.git` and
+//! ignored paths) does not count as named.
 //!
-//! A named path may itself pass through links, and those can come with a commit too. Inside a git checkout or another named
-//! directory such a link must stay there. Elsewhere, a link of root or of the reader may lead anywhere, and a link of another
-//! user must stay below the directory that holds it.
+//! A named path may itself pass through links, and those can come with a commit too. Inside a git
+//! checkout or another named directory such a link must stay there. Elsewhere, a link of root or of
+//! the reader may lead anywhere, and a link of another user must stay below the directory that
+//! holds it.
 //!
-//! **Invariant.** A path is first resolved to its real path and judged. That real path is then opened name by name without following
-//! links, so a link that is swapped in meanwhile makes the read fail instead of redirecting it.
+//! **Invariant.** A path is first resolved to its real path and judged. That real path is then
+//! opened name by name without following links, so a link that is swapped in meanwhile makes the
+//! read fail instead of redirecting it.
 
 use rustix::fs::{Dir, Mode, OFlags};
 use saltern_wire::target::Glob;
@@ -51,7 +54,8 @@ impl<'a> Boundary<'a> {
     ///
     /// # Errors
     ///
-    /// Those of the system, or one of the kind `Other` if a link on the way to `named` breaks the rule.
+    /// Those of the system, or one of the kind `Other` if a link on the way to `named` breaks the
+    /// rule.
     pub fn new(named: &Path, links: &'a Links, ignored: &[String]) -> io::Result<Self> {
         let mut boundary = Self {
             root: PathBuf::new(),
@@ -64,21 +68,28 @@ impl<'a> Boundary<'a> {
         Ok(boundary)
     }
 
-    /// Returns the real path of `path`, which is relative to the named directory. The empty path is the directory itself.
+    /// Returns the real path of `path`, which is relative to the named directory. The empty path is
+    /// the directory itself.
     ///
     /// # Errors
     ///
-    /// Those of the system, such as `NotFound` for a dangling link, or one of the kind `Other` if a link breaks the rule.
+    /// Those of the system, such as `NotFound` for a dangling link, or one of the kind `Other` if a
+    /// link breaks the rule.
     pub fn resolve(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
         let path = path.as_ref();
         let direct: PathBuf = self.root.join(path).components().collect();
         let real = direct.canonicalize()?;
 
         let has_no_link = real == direct && real.starts_with(&self.root);
-        if has_no_link || self.allows(&real) { Ok(real) } else { Err(leads_outside(path, &real, self.links)) }
+        if has_no_link || self.allows(&real) {
+            Ok(real)
+        } else {
+            Err(leads_outside(path, &real, self.links))
+        }
     }
 
-    /// Opens the file or directory at `path` for reading. A pipe is opened without waiting for a writer.
+    /// Opens the file or directory at `path` for reading. A pipe is opened without waiting for a
+    /// writer.
     ///
     /// # Errors
     ///
@@ -122,13 +133,17 @@ impl<'a> Boundary<'a> {
     }
 
     fn is_in_target(&self, real: &Path) -> bool {
-        let targets = self.real_targets.get_or_init(|| self.resolve_all(&self.links.targets, &|_| false));
+        let targets =
+            self.real_targets.get_or_init(|| self.resolve_all(&self.links.targets, &|_| false));
         targets.iter().any(|target| real.strip_prefix(target).is_ok_and(|inside| !has_git(inside)))
     }
 
     /// Leaves out the paths that are absent or break the rule: no link may lead there.
     fn resolve_all(&self, named: &[PathBuf], is_allowed: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
-        named.iter().filter_map(|path| NamedPath::resolve(path, self.links, is_allowed).ok()).collect()
+        named
+            .iter()
+            .filter_map(|path| NamedPath::resolve(path, self.links, is_allowed).ok())
+            .collect()
     }
 }
 
@@ -141,7 +156,11 @@ struct NamedPath<'a> {
 }
 
 impl<'a> NamedPath<'a> {
-    fn resolve(named: &Path, links: &'a Links, is_allowed: &'a dyn Fn(&Path) -> bool) -> io::Result<PathBuf> {
+    fn resolve(
+        named: &Path,
+        links: &'a Links,
+        is_allowed: &'a dyn Fn(&Path) -> bool,
+    ) -> io::Result<PathBuf> {
         Self { links, is_allowed, followed: 0 }.walk(PathBuf::new(), &std::path::absolute(named)?)
     }
 
@@ -154,7 +173,11 @@ impl<'a> NamedPath<'a> {
                 Component::ParentDir => _ = real.pop(),
                 Component::Normal(name) => {
                     let next = real.join(name);
-                    real = if fs::symlink_metadata(&next)?.is_symlink() { self.follow(&real, &next)? } else { next };
+                    real = if fs::symlink_metadata(&next)?.is_symlink() {
+                        self.follow(&real, &next)?
+                    } else {
+                        next
+                    };
                 }
             }
         }
@@ -184,9 +207,15 @@ impl<'a> NamedPath<'a> {
 
     /// Whether a link of the user `owner` in the directory `holder` may lead to `target`.
     fn may_lead(&self, holder: &Path, owner: u32, target: &Path) -> bool {
-        let stays_in = |directory: &Path| target.strip_prefix(directory).is_ok_and(|inside| !has_git(inside));
+        let stays_in =
+            |directory: &Path| target.strip_prefix(directory).is_ok_and(|inside| !has_git(inside));
 
-        let named = self.links.roots.iter().chain(&self.links.targets).filter_map(|path| path.canonicalize().ok());
+        let named = self
+            .links
+            .roots
+            .iter()
+            .chain(&self.links.targets)
+            .filter_map(|path| path.canonicalize().ok());
         if !named.filter(|named| holder.starts_with(named)).all(|named| stays_in(&named)) {
             return false;
         }
@@ -205,7 +234,12 @@ pub(crate) fn open_real(real: &Path) -> io::Result<File> {
 
 /// Opens `name` in `directory`, and does not follow it if it is a link.
 pub(crate) fn open_in(directory: impl AsFd, name: &Path, flags: OFlags) -> io::Result<OwnedFd> {
-    Ok(rustix::fs::openat(directory, name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
+    Ok(rustix::fs::openat(
+        directory,
+        name,
+        flags | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?)
 }
 
 fn open_without_links(real: &Path, flags: OFlags) -> io::Result<File> {

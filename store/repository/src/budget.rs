@@ -1,12 +1,15 @@
 //! The budget of one walk through a commit, a revision or a directory of the host.
 //!
-//! A few small objects can describe billions of paths, so the size of the input says nothing about the cost of a walk. A walk
-//! therefore charges everything that it reads, keeps or looks up to one [`Budget`], and is refused when that is spent. The limits
-//! keep one walk near 100 MiB of memory (ADR 50).
+//! A few small objects can describe billions of paths, so the size of the input says nothing about
+//! the cost of a walk. A walk therefore charges everything that it reads, keeps or looks up to one
+//! [`Budget`], and is refused when that is spent. The limits keep one walk near 100 MiB of memory
+//! (ADR 50).
 
 use crate::engine::{Repository, RepositoryError};
 use saltern_wire::files::{FormatError, Modes, ObjectId, ObjectKind, Tree};
-use saltern_wire::limits::{FILE_BYTES_MAX, PATH_BYTES_MAX, TREE_BYTES_MAX, TREE_DEPTH_MAX, TREE_FILES_MAX};
+use saltern_wire::limits::{
+    FILE_BYTES_MAX, PATH_BYTES_MAX, TREE_BYTES_MAX, TREE_DEPTH_MAX, TREE_FILES_MAX,
+};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -14,19 +17,23 @@ use std::time::Duration;
 /// Most bytes that the paths of a tree have together. A listing keeps all of them in memory.
 pub const TREE_PATHS_BYTES_MAX: usize = 8 << 20;
 
-/// Most bytes of directories and links that a walk reads. The directories of the largest tree have 14 MB.
+/// Most bytes of directories and links that a walk reads. The directories of the largest tree have
+/// 14 MB.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// Most steps of a walk. A step is one name that is looked at, also in the target of a link, or one object that is read.
+/// Most steps of a walk. A step is one name that is looked at, also in the target of a link, or one
+/// object that is read.
 const STEPS_MAX: usize = 2_000_000;
 
-/// The deadline of a walk. Steps alone do not bound its time, because git may have to apply a long chain of deltas for each read.
+/// The deadline of a walk. Steps alone do not bound its time, because git may have to apply a long
+/// chain of deltas for each read.
 const WALK_WITHIN: Duration = Duration::from_secs(300);
 
 /// Most entries of one directory: all files and all directories of a tree.
 const ENTRIES_MAX: usize = 2 * TREE_FILES_MAX;
 
-/// Longest list of modes, in bytes. Each line has up to four digits, a blank and a line break beside its path.
+/// Longest list of modes, in bytes. Each line has up to four digits, a blank and a line break
+/// beside its path.
 const MODES_BYTES_MAX: usize = TREE_PATHS_BYTES_MAX + 6 * TREE_FILES_MAX;
 
 /// What one walk has spent so far.
@@ -42,7 +49,8 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Starts the budget of a walk through `repository`. An engine that never blocks needs no deadline, and gets no thread.
+    /// Starts the budget of a walk through `repository`. An engine that never blocks needs no
+    /// deadline, and gets no thread.
     pub(crate) fn for_repository(repository: &dyn Repository) -> Result<Self, RepositoryError> {
         if repository.blocks() { Self::with_deadline(WALK_WITHIN) } else { Ok(Self::default()) }
     }
@@ -61,7 +69,8 @@ impl Budget {
         self.steps += 1;
         if self.steps > STEPS_MAX {
             return refuse(format!(
-                "reading the tree takes more than {STEPS_MAX} steps: replace some links by files, or remove ignored files"
+                "reading the tree takes more than {STEPS_MAX} steps: replace some links by files, \
+                 or remove ignored files"
             ));
         }
 
@@ -78,7 +87,8 @@ impl Budget {
     pub(crate) fn count(&mut self, path: &str, is_dir: bool) -> Result<(), RepositoryError> {
         self.step()?;
 
-        let (count, what) = if is_dir { (&mut self.dirs, "directories") } else { (&mut self.files, "files") };
+        let (count, what) =
+            if is_dir { (&mut self.dirs, "directories") } else { (&mut self.files, "files") };
         *count += 1;
         if *count > TREE_FILES_MAX {
             return too_many(what);
@@ -86,14 +96,16 @@ impl Budget {
 
         if path.len() > PATH_BYTES_MAX || path.matches('/').count() >= TREE_DEPTH_MAX {
             return refuse(format!(
-                "{path}: a path may have {TREE_DEPTH_MAX} names and {PATH_BYTES_MAX} bytes: shorten it"
+                "{path}: a path may have {TREE_DEPTH_MAX} names and {PATH_BYTES_MAX} bytes: \
+                 shorten it"
             ));
         }
 
         self.path_bytes += path.len();
         if self.path_bytes > TREE_PATHS_BYTES_MAX {
             return refuse(format!(
-                "the paths of the tree have more than {} MiB together: put some files into an archive or another environment",
+                "the paths of the tree have more than {} MiB together: \
+                 put some files into an archive or another environment",
                 TREE_PATHS_BYTES_MAX >> 20
             ));
         }
@@ -126,16 +138,21 @@ impl Budget {
         self.read_bytes += content.len();
         if self.read_bytes > READ_BYTES_MAX {
             return refuse(format!(
-                "the directories and links of the tree have more than {} MiB: put some files into an archive or another \
-                 environment",
+                "the directories and links of the tree have more than {} MiB: \
+                 put some files into an archive or another environment",
                 READ_BYTES_MAX >> 20
             ));
         }
         Ok(content)
     }
 
-    /// Reads and parses the directory `id`. Its entries are counted first, because a parsed entry is larger than a stored one.
-    pub(crate) fn read_tree(&mut self, repository: &dyn Repository, id: ObjectId) -> Result<Tree, RepositoryError> {
+    /// Reads and parses the directory `id`. Its entries are counted first, because a parsed entry
+    /// is larger than a stored one.
+    pub(crate) fn read_tree(
+        &mut self,
+        repository: &dyn Repository,
+        id: ObjectId,
+    ) -> Result<Tree, RepositoryError> {
         let content = self.read(repository, id, ObjectKind::Tree)?;
         if has_too_many_entries(&content) {
             return too_many("files");
@@ -145,21 +162,37 @@ impl Budget {
 }
 
 /// Reads the list of modes `id`, unless it is longer than that of any tree.
-pub(crate) fn read_modes(repository: &dyn Repository, id: ObjectId) -> Result<Modes, RepositoryError> {
+pub(crate) fn read_modes(
+    repository: &dyn Repository,
+    id: ObjectId,
+) -> Result<Modes, RepositoryError> {
     let content = read_as(repository, id, ObjectKind::Blob)?;
-    if content.len() > MODES_BYTES_MAX || content.iter().filter(|byte| **byte == b'\n').count() > TREE_FILES_MAX {
-        return refuse("the list of modes is longer than a tree can be: list each file once".into());
+    if content.len() > MODES_BYTES_MAX
+        || content.iter().filter(|byte| **byte == b'\n').count() > TREE_FILES_MAX
+    {
+        return refuse(
+            "the list of modes is longer than a tree can be: list each file once".into(),
+        );
     }
     Ok(Modes::parse(&content)?)
 }
 
 /// Reads the content of the object `id`, which must be of `kind`.
-pub(crate) fn read_as(repository: &dyn Repository, id: ObjectId, kind: ObjectKind) -> Result<Vec<u8>, RepositoryError> {
+pub(crate) fn read_as(
+    repository: &dyn Repository,
+    id: ObjectId,
+    kind: ObjectKind,
+) -> Result<Vec<u8>, RepositoryError> {
     let object = repository.read(id)?;
-    if object.kind == kind { Ok(object.content) } else { Err(FormatError::Malformed(kind.as_str()).into()) }
+    if object.kind == kind {
+        Ok(object.content)
+    } else {
+        Err(FormatError::Malformed(kind.as_str()).into())
+    }
 }
 
-/// Whether a tree object has more than [`ENTRIES_MAX`] entries. Each ends with a zero byte and an id.
+/// Whether a tree object has more than [`ENTRIES_MAX`] entries. Each ends with a zero byte and an
+/// id.
 fn has_too_many_entries(mut content: &[u8]) -> bool {
     for _ in 0..ENTRIES_MAX {
         let Some(zero) = content.iter().position(|byte| *byte == 0) else { return false };
@@ -169,14 +202,18 @@ fn has_too_many_entries(mut content: &[u8]) -> bool {
 }
 
 fn too_many<T>(what: &str) -> Result<T, RepositoryError> {
-    refuse(format!("the tree has more than {TREE_FILES_MAX} {what}: put some into an archive or another environment"))
+    refuse(format!(
+        "the tree has more than {TREE_FILES_MAX} {what}: put some into an archive or another \
+         environment"
+    ))
 }
 
 fn refuse<T>(reason: String) -> Result<T, RepositoryError> {
     Err(RepositoryError::Refused(reason))
 }
 
-/// A timer for code that has no clock: a thread that ends when the time is up or the deadline is dropped.
+/// A timer for code that has no clock: a thread that ends when the time is up or the deadline is
+/// dropped.
 struct Deadline {
     within: Duration,
     timer: JoinHandle<()>,
@@ -188,7 +225,8 @@ impl Deadline {
 
     fn after(within: Duration) -> std::io::Result<Self> {
         let (cancel, cancelled) = mpsc::channel();
-        let builder = thread::Builder::new().name("walk-deadline".into()).stack_size(Self::STACK_BYTES);
+        let builder =
+            thread::Builder::new().name("walk-deadline".into()).stack_size(Self::STACK_BYTES);
         let timer = builder.spawn(move || _ = cancelled.recv_timeout(within))?;
         Ok(Self { within, timer, _cancel: cancel })
     }

@@ -5,8 +5,9 @@
 //!                   metadata        ids                        what the repository lacks
 //! ```
 //!
-//! As Salt's `roots` does, it takes ignored files, nested clones and empty directories. It follows links as far as
-//! [`crate::boundary`] allows. It leaves out `.git`, and with a note dangling links, sockets, pipes and devices.
+//! As Salt's `roots` does, it takes ignored files, nested clones and empty directories. It follows
+//! links as far as [`crate::boundary`] allows. It leaves out `.git`, and with a note dangling
+//! links, sockets, pipes and devices.
 
 use crate::boundary::{Boundary, Links, open_in, open_real};
 use crate::budget::Budget;
@@ -33,7 +34,8 @@ pub struct Directory {
     pub ignored: Vec<String>,
     /// Where its links may lead.
     pub links: Links,
-    /// Real paths that are not read even if they lie inside a named directory: a master's own keys and data.
+    /// Real paths that are not read even if they lie inside a named directory: a master's own keys
+    /// and data.
     pub private: Vec<PathBuf>,
 }
 
@@ -106,7 +108,13 @@ impl Hashed {
     /// The ids of all of its objects.
     pub fn ids(&self) -> Vec<ObjectId> {
         let Objects { draft, blobs, .. } = &self.objects;
-        draft.objects.keys().filter(|id| !blobs.contains_key(id)).chain(blobs.keys()).copied().collect()
+        draft
+            .objects
+            .keys()
+            .filter(|id| !blobs.contains_key(id))
+            .chain(blobs.keys())
+            .copied()
+            .collect()
     }
 }
 
@@ -117,7 +125,8 @@ impl Directory {
         let directory = boundary.open("").map_err(|error| unreadable(&self.path, "", &error))?;
         let budget = Budget::for_host()?;
 
-        let mut walk = Walk { root: &self.path, boundary, budget, open: Vec::new(), notes: Vec::new() };
+        let mut walk =
+            Walk { root: &self.path, boundary, budget, open: Vec::new(), notes: Vec::new() };
         let top = walk.dir("", &directory.into())?;
         walk.notes.sort();
         Ok(Scan { top: Arc::new(top), notes: walk.notes })
@@ -127,21 +136,33 @@ impl Directory {
     pub fn hash(&self, scan: &Scan, before: Option<&Hashed>) -> Result<Hashed, RepositoryError> {
         let mut objects = Objects::default();
         let files = self.hash_dir(&self.boundary()?, "", &scan.top, before, &mut objects)?.id;
-        let modes = if objects.modes.0.is_empty() { None } else { Some(objects.draft.add(objects.modes.to_object())?) };
+        let modes = if objects.modes.0.is_empty() {
+            None
+        } else {
+            Some(objects.draft.add(objects.modes.to_object())?)
+        };
         Ok(Hashed { root: Root { files, modes }, objects })
     }
 
     /// Writes the objects `ids` as [`Repository::write`] reads them.
-    pub fn write_objects(&self, hashed: &Hashed, ids: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
+    pub fn write_objects(
+        &self,
+        hashed: &Hashed,
+        ids: &[ObjectId],
+        out: &mut dyn Write,
+    ) -> Result<(), RepositoryError> {
         let boundary = self.boundary()?;
         for id in ids {
             if let Some(object) = hashed.objects.draft.objects.get(id) {
                 write_object(object, out)?;
                 continue;
             }
-            let (path, stamp) = hashed.objects.blobs.get(id).ok_or(RepositoryError::Missing(*id))?;
+            let (path, stamp) =
+                hashed.objects.blobs.get(id).ok_or(RepositoryError::Missing(*id))?;
             out.write_all(ObjectKind::Blob.header(stamp.size).as_bytes())?;
-            self.read(&boundary, path, *stamp, |file| Ok(Some(io::copy(&mut file.take(stamp.size), out)?)))?;
+            self.read(&boundary, path, *stamp, |file| {
+                Ok(Some(io::copy(&mut file.take(stamp.size), out)?))
+            })?;
         }
         Ok(out.flush()?)
     }
@@ -155,7 +176,8 @@ impl Directory {
     ) -> Result<ObjectId, RepositoryError> {
         let (mut reader, writer) = io::pipe()?;
         std::thread::scope(|scope| {
-            let sender = scope.spawn(|| self.write_objects(hashed, missing, &mut BufWriter::new(writer)));
+            let sender =
+                scope.spawn(|| self.write_objects(hashed, missing, &mut BufWriter::new(writer)));
             let stored = repository.write(missing.len() as u32, &mut reader);
             drop(reader);
             match sender.join() {
@@ -167,7 +189,8 @@ impl Directory {
     }
 
     fn boundary(&self) -> Result<Boundary<'_>, RepositoryError> {
-        Boundary::new(&self.path, &self.links, &self.ignored).map_err(|error| unreadable(&self.path, "", &error))
+        Boundary::new(&self.path, &self.links, &self.ignored)
+            .map_err(|error| unreadable(&self.path, "", &error))
     }
 
     fn hash_dir(
@@ -201,7 +224,9 @@ impl Directory {
         let info = Info { kind: ObjectKind::Blob, size: stamp.size };
         let id = match before.and_then(|before| before.objects.ids.get(&stamp)) {
             Some(id) => *id,
-            None => self.read(boundary, &path, stamp, |file| copy_hashed(info, file, &mut io::sink()))?,
+            None => {
+                self.read(boundary, &path, stamp, |file| copy_hashed(info, file, &mut io::sink()))?
+            }
         };
         let kind = if stamp.mode & 0o100 == 0 { EntryKind::File } else { EntryKind::Executable };
         if stamp.mode != kind.default_mode() {
@@ -212,7 +237,8 @@ impl Directory {
         Ok(Entry { kind, id })
     }
 
-    /// Has `read` read the file that was scanned. Its path is judged again, because links can change.
+    /// Has `read` read the file that was scanned. Its path is judged again, because links can
+    /// change.
     fn read<T>(
         &self,
         boundary: &Boundary<'_>,
@@ -224,22 +250,31 @@ impl Directory {
         let real = boundary.resolve(path).map_err(failed)?;
         if self.private.iter().any(|private| real.starts_with(private)) {
             return Err(RepositoryError::Refused(format!(
-                "{path} is {}, which is private to the master: remove it, or name it in file_ignore_glob",
+                "{path} is {}, which is private to the master: remove it, \
+                 or name it in file_ignore_glob",
                 real.display()
             )));
         }
 
         let mut file = open_real(&real).map_err(failed)?;
-        let is_unchanged = |file: &File| rustix::fs::fstat(file).is_ok_and(|found| Stamp::of(&found) == stamp);
-        let value = if is_unchanged(&file) { read(&mut file).map_err(|error| error.at(path))? } else { None };
+        let is_unchanged =
+            |file: &File| rustix::fs::fstat(file).is_ok_and(|found| Stamp::of(&found) == stamp);
+        let value = if is_unchanged(&file) {
+            read(&mut file).map_err(|error| error.at(path))?
+        } else {
+            None
+        };
         match value {
             Some(value) if is_unchanged(&file) => Ok(value),
-            _ => Err(RepositoryError::Refused(format!("{path} changed while it was read: try again"))),
+            _ => Err(RepositoryError::Refused(format!(
+                "{path} changed while it was read: try again"
+            ))),
         }
     }
 }
 
-/// A scan. It lists directories through descriptors, so that a swapped link cannot show it the names in another one.
+/// A scan. It lists directories through descriptors, so that a swapped link cannot show it the
+/// names in another one.
 struct Walk<'a> {
     root: &'a Path,
     boundary: Boundary<'a>,
@@ -278,23 +313,35 @@ impl Walk<'_> {
         Ok(nodes)
     }
 
-    fn node(&mut self, path: &str, directory: &OwnedFd, name: &str) -> Result<Option<Node>, RepositoryError> {
+    fn node(
+        &mut self,
+        path: &str,
+        directory: &OwnedFd,
+        name: &str,
+    ) -> Result<Option<Node>, RepositoryError> {
         let found = self.find(path, directory, name);
         self.budget.count(path, matches!(found, Ok(Found::Directory(_))))?;
         match found {
-            Ok(Found::Directory(inner)) => return Ok(Some(Node::Directory(self.dir(path, &inner)?))),
+            Ok(Found::Directory(inner)) => {
+                return Ok(Some(Node::Directory(self.dir(path, &inner)?)));
+            }
             Ok(Found::File(stamp)) => {
                 self.budget.add_bytes(path, stamp.size)?;
                 return Ok(Some(Node::File(stamp)));
             }
-            Ok(Found::Other) => self.notes.push(format!("{path} is left out: it is neither a file nor a directory")),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.notes.push(dangling(path)),
+            Ok(Found::Other) => {
+                self.notes.push(format!("{path} is left out: it is neither a file nor a directory"))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.notes.push(dangling(path))
+            }
             Err(error) => return Err(unreadable(self.root, path, &error)),
         }
         Ok(None)
     }
 
-    /// Examines `name` in `directory`, which appears at `path`. A link is followed if the boundary allows it.
+    /// Examines `name` in `directory`, which appears at `path`. A link is followed if the boundary
+    /// allows it.
     fn find(&self, path: &str, directory: &OwnedFd, name: &str) -> io::Result<Found> {
         let mut found = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
         let mut target = None;
@@ -307,7 +354,9 @@ impl Walk<'_> {
         Ok(match (FileType::from_raw_mode(found.st_mode), target) {
             (FileType::RegularFile, _) => Found::File(Stamp::of(&found)),
             (FileType::Directory, Some(real)) => Found::Directory(open_real(&real)?.into()),
-            (FileType::Directory, None) => Found::Directory(open_in(directory, Path::new(name), OFlags::DIRECTORY)?),
+            (FileType::Directory, None) => {
+                Found::Directory(open_in(directory, Path::new(name), OFlags::DIRECTORY)?)
+            }
             _ => Found::Other,
         })
     }
@@ -330,5 +379,8 @@ fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
     } else {
         "check the path".to_owned()
     };
-    RepositoryError::Refused(format!("cannot read {}: {error}; {remedy}", root.join(path).display()))
+    RepositoryError::Refused(format!(
+        "cannot read {}: {error}; {remedy}",
+        root.join(path).display()
+    ))
 }

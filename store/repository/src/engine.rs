@@ -17,26 +17,40 @@ pub trait Repository: Any + Send + Sync {
 
     /// Those of `ids` that are not here.
     fn missing(&self, ids: &[ObjectId]) -> Result<Vec<ObjectId>, RepositoryError> {
-        Ok(ids.iter().zip(self.infos(ids)?).filter(|(_, info)| info.is_none()).map(|(id, _)| *id).collect())
+        Ok(ids
+            .iter()
+            .zip(self.infos(ids)?)
+            .filter(|(_, info)| info.is_none())
+            .map(|(id, _)| *id)
+            .collect())
     }
 
     /// An object of at most `OBJECT_BYTES_MAX`, checked against its id.
     fn read(&self, id: ObjectId) -> Result<Object, RepositoryError>;
 
-    /// Writes the content of a blob of any size to `out`. After an error, what was written is worthless.
+    /// Writes the content of a blob of any size to `out`. After an error, what was written is
+    /// worthless.
     fn copy(&self, id: ObjectId, out: &mut dyn Write) -> Result<(), RepositoryError>;
 
-    /// Stores the `count` objects in `stream`: each is [`ObjectKind::header`] followed by its content.
+    /// Stores the `count` objects in `stream`: each is [`ObjectKind::header`] followed by its
+    /// content.
     fn write(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError>;
 
-    /// Writes a pack of all that the commits `want` reach, less what the commits `have` reach. Those of `have` that are not held
-    /// here are ignored. Two packs of the same request may differ.
-    fn pack(&self, want: &[ObjectId], have: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError>;
+    /// Writes a pack of all that the commits `want` reach, less what the commits `have` reach.
+    /// Those of `have` that are not held here are ignored. Two packs of the same request may
+    /// differ.
+    fn pack(
+        &self,
+        want: &[ObjectId],
+        have: &[ObjectId],
+        out: &mut dyn Write,
+    ) -> Result<(), RepositoryError>;
 
     /// Stores the objects of a pack that an engine of the same kind made.
     fn unpack(&self, pack: &mut dyn Read) -> Result<(), RepositoryError>;
 
-    /// Checks that all that `commit` reaches is here, and returns once it would survive a power loss.
+    /// Checks that all that `commit` reaches is here, and returns once it would survive a power
+    /// loss.
     fn hold(&self, commit: ObjectId) -> Result<(), RepositoryError>;
 
     /// Stops holding `commit`, if it was held.
@@ -45,7 +59,8 @@ pub trait Repository: Any + Send + Sync {
     /// The commits that are held. Starts no process.
     fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError>;
 
-    /// Deletes what no held commit reaches. It rewrites all that is held, and takes the objects of a push that is under way.
+    /// Deletes what no held commit reaches. It rewrites all that is held, and takes the objects of
+    /// a push that is under way.
     fn collect(&self) -> Result<(), RepositoryError>;
 
     /// Reads and checks all that is held. Damage is [`RepositoryError::Corrupt`].
@@ -71,7 +86,9 @@ pub struct Info {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RepositoryError {
     /// The object is not here; of [`Repository::hold`], the commit or something that it reaches.
-    #[error("the object {0} is missing or incomplete on this master: try again, or ask another master")]
+    #[error(
+        "the object {0} is missing or incomplete on this master: try again, or ask another master"
+    )]
     Missing(ObjectId),
     /// What is on disk is damaged.
     #[error("the repository is corrupt ({0}): ask another master while this one fetches it anew")]

@@ -5,7 +5,9 @@ use crate::budget::Budget;
 use crate::draft::Draft;
 use crate::engine::{Repository, RepositoryError};
 use crate::view::{Listing, View, join, read_commit, read_modes};
-use saltern_wire::files::{Entry, EntryKind, FormatError, Modes, Object, ObjectId, ObjectKind, Root, Tree, split_path};
+use saltern_wire::files::{
+    Entry, EntryKind, FormatError, Modes, Object, ObjectId, ObjectKind, Root, Tree, split_path,
+};
 use saltern_wire::limits::PATH_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +37,8 @@ pub struct Imported {
     pub stored_bytes: u64,
 }
 
-/// Stores the layer of `commit`, with its links followed. One budget covers the whole walk, also what is read behind links.
+/// Stores the layer of `commit`, with its links followed. One budget covers the whole walk, also
+/// what is read behind links.
 pub fn from_commit(
     repository: &Arc<dyn Repository>,
     commit: ObjectId,
@@ -44,20 +47,31 @@ pub fn from_commit(
     let root = Root { files: read_commit(&**repository, commit)?.tree, modes: None };
     let view = View::of(Arc::clone(repository), root);
     let budget = Budget::for_repository(&**repository)?;
-    let mut walk = Walk { view, draft: Draft::default(), budget, open: Vec::new(), notes: Vec::new() };
+    let mut walk =
+        Walk { view, draft: Draft::default(), budget, open: Vec::new(), notes: Vec::new() };
     let mut top = match walk.resolve(import.root)? {
         Some((real, entry)) if entry.kind == EntryKind::Directory => walk.dir("", &real, entry)?,
-        _ => return Err(RepositoryError::Refused(format!("there is no directory {:?}: correct `root`", import.root))),
+        _ => {
+            return Err(RepositoryError::Refused(format!(
+                "there is no directory {:?}: correct `root`",
+                import.root
+            )));
+        }
     };
     for name in split_path(import.mountpoint)?.into_iter().rev() {
         top = walk.draft.dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
     }
-    let layer = walk.draft.commit(top.id, &Modes::default(), Vec::from_iter(import.keeps_history.then_some(commit)))?;
+    let layer = walk.draft.commit(
+        top.id,
+        &Modes::default(),
+        Vec::from_iter(import.keeps_history.then_some(commit)),
+    )?;
     let stored_bytes = walk.draft.store(&**repository)?;
     Ok(Imported { layer, notes: walk.notes, stored_bytes })
 }
 
-/// Stores the layer of a tree and a list of modes that are stored already. [`check`] says whether it is sound.
+/// Stores the layer of a tree and a list of modes that are stored already. [`check`] says whether
+/// it is sound.
 pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, RepositoryError> {
     // No object is ever stored that gives another one a wrong kind.
     Budget::default().read_tree(repository, root.files)?;
@@ -68,7 +82,10 @@ pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, Re
 }
 
 /// Stores the layer of `files`, given as path and content.
-pub fn from_files(repository: &dyn Repository, files: &[(&str, &[u8])]) -> Result<ObjectId, RepositoryError> {
+pub fn from_files(
+    repository: &dyn Repository,
+    files: &[(&str, &[u8])],
+) -> Result<ObjectId, RepositoryError> {
     let mut draft = Draft::default();
     let top = dir_of(&mut draft, files)?;
     let layer = draft.commit(top.id, &Modes::default(), Vec::new())?;
@@ -143,7 +160,9 @@ impl Walk {
         }
         self.open.push(real.to_owned());
         let mut tree = Tree::default();
-        for (name, entry) in &self.view.dir(dir.id, &mut self.budget).map_err(|error| error.at(real))?.entries {
+        for (name, entry) in
+            &self.view.dir(dir.id, &mut self.budget).map_err(|error| error.at(real))?.entries
+        {
             let followed = self.entry(&join(path, name), &join(real, name), *entry)?;
             tree.entries.extend(followed.map(|entry| (name.clone(), entry)));
         }
@@ -151,7 +170,12 @@ impl Walk {
         self.draft.dir(&tree)
     }
 
-    fn entry(&mut self, path: &str, real: &str, entry: Entry) -> Result<Option<Entry>, RepositoryError> {
+    fn entry(
+        &mut self,
+        path: &str,
+        real: &str,
+        entry: Entry,
+    ) -> Result<Option<Entry>, RepositoryError> {
         // A link is counted as its target.
         if entry.kind != EntryKind::Link {
             self.budget.count(path, entry.kind == EntryKind::Directory)?;
@@ -160,8 +184,8 @@ impl Walk {
             EntryKind::File | EntryKind::Executable => Ok(Some(entry)),
             EntryKind::Directory => self.dir(path, real, entry).map(Some),
             EntryKind::Submodule => Err(RepositoryError::Refused(format!(
-                "{real} is a submodule: name its repository as a remote with a mountpoint, or push a checkout with \
-                 `saltern files push`"
+                "{real} is a submodule: name its repository as a remote with a mountpoint, \
+                 or push a checkout with `saltern files push`"
             ))),
             EntryKind::Link => match self.resolve(real)? {
                 Some((real, target)) => self.entry(path, &real, target),
@@ -176,7 +200,11 @@ impl Walk {
 
     /// The real path of `path` and what stands there, which is no link.
     fn resolve(&mut self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
-        let outside = || RepositoryError::Refused(format!("{path} links out of the repository: commit its target"));
+        let outside = || {
+            RepositoryError::Refused(format!(
+                "{path} links out of the repository: commit its target"
+            ))
+        };
         let mut ahead: Vec<String> = path.rsplit('/').map(Into::into).collect();
         let top = Entry { kind: EntryKind::Directory, id: self.view.root().files };
         let mut real: Vec<(String, Entry)> = Vec::new();
@@ -197,7 +225,9 @@ impl Walk {
             if parent.kind != EntryKind::Directory {
                 return Ok(None);
             }
-            let Some(entry) = self.view.dir(parent.id, &mut self.budget)?.entries.get(&name).copied() else {
+            let Some(entry) =
+                self.view.dir(parent.id, &mut self.budget)?.entries.get(&name).copied()
+            else {
                 return Ok(None);
             };
             if entry.kind != EntryKind::Link {

@@ -7,16 +7,18 @@
 //!                                                Repository: git on disk, or memory
 //! ```
 //!
-//! **Invariants.** A held commit is whole and survives a power loss. The same files give the same ids, on every master and in both
-//! engines. Every walk has one budget of memory, steps and time, and every git process has limits (ADR 50).
+//! **Invariants.** A held commit is whole and survives a power loss. The same files give the same
+//! ids, on every master and in both engines. Every walk has one budget of memory, steps and time,
+//! and every git process has limits (ADR 50).
 //!
-//! **It refuses** to know about Raft, the network and which revision is current. Every call may block.
+//! **It refuses** to know about Raft, the network and which revision is current. Every call may
+//! block.
 
 pub mod boundary;
 mod budget;
+pub mod dir;
 mod draft;
 mod engine;
-pub mod dir;
 mod git;
 pub mod layer;
 mod memory;

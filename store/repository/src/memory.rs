@@ -1,4 +1,5 @@
-//! A repository in memory, for the simulation. It has no threads and no clock: the same calls give the same bytes.
+//! A repository in memory, for the simulation. It has no threads and no clock: the same calls give
+//! the same bytes.
 
 use crate::engine::{Info, Repository, RepositoryError};
 use crate::stream::{check_readable, copy_hashed, malformed, read_header, write_object};
@@ -54,7 +55,11 @@ impl Content {
                 }
                 ObjectKind::Tree => {
                     let entries = Tree::parse(&object.content)?.entries.into_values();
-                    open.extend(entries.filter(|entry| entry.kind != EntryKind::Submodule).map(|entry| entry.id));
+                    open.extend(
+                        entries
+                            .filter(|entry| entry.kind != EntryKind::Submodule)
+                            .map(|entry| entry.id),
+                    );
                 }
                 ObjectKind::Blob => {}
             }
@@ -103,9 +108,15 @@ impl Repository for MemoryRepository {
         Ok(())
     }
 
-    fn pack(&self, want: &[ObjectId], have: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
+    fn pack(
+        &self,
+        want: &[ObjectId],
+        have: &[ObjectId],
+        out: &mut dyn Write,
+    ) -> Result<(), RepositoryError> {
         let content = self.content();
-        let known = content.reached_from(have.iter().copied().filter(|id| content.held.contains(id)).collect())?;
+        let known = content
+            .reached_from(have.iter().copied().filter(|id| content.held.contains(id)).collect())?;
         let lacking = &content.reached_from(want.to_vec())? - &known;
         out.write_all(&(lacking.len() as u32).to_be_bytes())?;
         lacking.into_iter().try_for_each(|id| Ok(write_object(content.get(id)?, out)?))
@@ -119,7 +130,9 @@ impl Repository for MemoryRepository {
 
     fn hold(&self, commit: ObjectId) -> Result<(), RepositoryError> {
         let mut content = self.content();
-        if content.get(commit)?.kind != ObjectKind::Commit || content.reached_from(vec![commit]).is_err() {
+        if content.get(commit)?.kind != ObjectKind::Commit
+            || content.reached_from(vec![commit]).is_err()
+        {
             return Err(RepositoryError::Missing(commit));
         }
         content.held.insert(commit);

@@ -8,14 +8,20 @@ use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, Tree};
 use std::collections::BTreeMap;
 
 /// Stores the revision made of `layers`. Only directories that several of them have are read.
-pub fn overlay(repository: &dyn Repository, layers: &[ObjectId]) -> Result<ObjectId, RepositoryError> {
+pub fn overlay(
+    repository: &dyn Repository,
+    layers: &[ObjectId],
+) -> Result<ObjectId, RepositoryError> {
     if let [only] = layers {
         return Ok(*only);
     }
-    let roots = layers.iter().map(|layer| read_root(repository, *layer)).collect::<Result<Vec<_>, _>>()?;
-    let layer_modes = roots.iter().map(|root| read_modes(repository, *root)).collect::<Result<_, _>>()?;
+    let roots =
+        layers.iter().map(|layer| read_root(repository, *layer)).collect::<Result<Vec<_>, _>>()?;
+    let layer_modes =
+        roots.iter().map(|root| read_modes(repository, *root)).collect::<Result<_, _>>()?;
     let budget = Budget::for_repository(repository)?;
-    let mut merge = Merge { repository, budget, layer_modes, modes: Modes::default(), draft: Draft::default() };
+    let mut merge =
+        Merge { repository, budget, layer_modes, modes: Modes::default(), draft: Draft::default() };
     let tops = roots.iter().map(|root| Entry { kind: EntryKind::Directory, id: root.files });
     let files = merge.dirs("", tops.enumerate().collect())?;
     let revision = merge.draft.commit(files.id, &merge.modes, layers.to_vec())?;
@@ -59,7 +65,9 @@ impl Merge<'_> {
         let modes = &self.layer_modes[layer].0;
         let inside = format!("{path}/");
         let below = modes.range(inside.clone()..).take_while(|(path, _)| path.starts_with(&inside));
-        self.modes.0.extend(below.chain(modes.get_key_value(path)).map(|(path, mode)| (path.clone(), *mode)));
+        self.modes.0.extend(
+            below.chain(modes.get_key_value(path)).map(|(path, mode)| (path.clone(), *mode)),
+        );
         Ok(first)
     }
 }

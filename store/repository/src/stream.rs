@@ -24,8 +24,11 @@ pub(crate) fn parse_info(text: &str) -> Option<Info> {
 pub(crate) fn read_header(stream: &mut impl BufRead) -> Result<Info, RepositoryError> {
     let mut header = Vec::new();
     stream.take(HEADER_BYTES_MAX).read_until(0, &mut header)?;
-    let info = std::str::from_utf8(&header).ok().and_then(|text| parse_info(text.strip_suffix('\0')?));
-    let fits = |info: &Info| info.size <= if info.kind == ObjectKind::Blob { FILE_BYTES_MAX } else { OBJECT_BYTES_MAX };
+    let info =
+        std::str::from_utf8(&header).ok().and_then(|text| parse_info(text.strip_suffix('\0')?));
+    let fits = |info: &Info| {
+        info.size <= if info.kind == ObjectKind::Blob { FILE_BYTES_MAX } else { OBJECT_BYTES_MAX }
+    };
     info.filter(fits).ok_or_else(malformed)
 }
 
@@ -59,6 +62,8 @@ pub(crate) fn check_readable(id: ObjectId, size: u64) -> Result<(), RepositoryEr
     if size <= OBJECT_BYTES_MAX {
         return Ok(());
     }
-    let message = format!("the object {id} has {size} bytes, and at most {OBJECT_BYTES_MAX} are parsed: split it");
+    let message = format!(
+        "the object {id} has {size} bytes, and at most {OBJECT_BYTES_MAX} are parsed: split it"
+    );
     Err(RepositoryError::Refused(message))
 }

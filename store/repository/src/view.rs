@@ -4,7 +4,9 @@ use crate::budget::{self, Budget, read_as};
 use crate::engine::{Repository, RepositoryError};
 use crate::recent::Recent;
 use parking_lot::Mutex;
-use saltern_wire::files::{Commit, Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, split_path};
+use saltern_wire::files::{
+    Commit, Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, split_path,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,7 +23,8 @@ const COMMIT_BYTES_MAX: usize = 4 << 20;
 /// Files and directories by their whole path.
 pub type Listing = BTreeMap<String, Entry>;
 
-/// The directories of one repository that were parsed lately. Views that live long share one, so that their number does not matter.
+/// The directories of one repository that were parsed lately. Views that live long share one, so
+/// that their number does not matter.
 pub struct TreeCache {
     trees: Recent<Arc<Tree>>,
     /// Held while a directory is read, so that only one at a time takes memory outside the cache.
@@ -43,7 +46,10 @@ pub struct View {
 
 impl View {
     /// Opens `revision` with a cache of its own.
-    pub fn open(repository: Arc<dyn Repository>, revision: ObjectId) -> Result<Self, RepositoryError> {
+    pub fn open(
+        repository: Arc<dyn Repository>,
+        revision: ObjectId,
+    ) -> Result<Self, RepositoryError> {
         Self::open_with(repository, revision, Arc::default())
     }
 
@@ -79,7 +85,9 @@ impl View {
             if entry.kind != EntryKind::Directory {
                 return Ok(None);
             }
-            let Some(next) = self.dir(entry.id, &mut budget)?.entries.get(name).copied() else { return Ok(None) };
+            let Some(next) = self.dir(entry.id, &mut budget)?.entries.get(name).copied() else {
+                return Ok(None);
+            };
             entry = next;
         }
         Ok(Some(entry))
@@ -97,8 +105,8 @@ impl View {
         Ok(found.into_iter().collect())
     }
 
-    /// All files and directories, for a caller that needs nothing else of this view. The parsed directories are freed before the
-    /// listing is built, which saves a third of the memory.
+    /// All files and directories, for a caller that needs nothing else of this view. The parsed
+    /// directories are freed before the listing is built, which saves a third of the memory.
     pub fn list_uncached(&self) -> Result<Listing, RepositoryError> {
         self.list_within(&mut Budget::for_repository(self.repository())?)
     }
@@ -109,7 +117,11 @@ impl View {
         Ok(found.into_iter().collect())
     }
 
-    fn entries_below(&self, prefix: &str, budget: &mut Budget) -> Result<Vec<(String, Entry)>, RepositoryError> {
+    fn entries_below(
+        &self,
+        prefix: &str,
+        budget: &mut Budget,
+    ) -> Result<Vec<(String, Entry)>, RepositoryError> {
         let top = self.entry(prefix)?.filter(|entry| entry.kind == EntryKind::Directory);
         let prefix = split_path(prefix)?.join("/");
         let mut open = Vec::from_iter(top.map(|top| (prefix, top.id)));
@@ -133,7 +145,11 @@ impl View {
     }
 
     /// Returns the directory `id`. Reading it is charged to `budget`, unless it is cached.
-    pub(crate) fn dir(&self, id: ObjectId, budget: &mut Budget) -> Result<Arc<Tree>, RepositoryError> {
+    pub(crate) fn dir(
+        &self,
+        id: ObjectId,
+        budget: &mut Budget,
+    ) -> Result<Arc<Tree>, RepositoryError> {
         let TreeCache { trees, loading } = &*self.cache;
         if let Some(tree) = trees.get(id) {
             return Ok(tree);
@@ -146,7 +162,8 @@ impl View {
         }
 
         let tree = budget.read_tree(self.repository(), id)?;
-        let entries_bytes: u64 = tree.entries.keys().map(|name| name.len() as u64 + ENTRY_OVERHEAD_BYTES).sum();
+        let entries_bytes: u64 =
+            tree.entries.keys().map(|name| name.len() as u64 + ENTRY_OVERHEAD_BYTES).sum();
         Ok(trees.insert(id, Arc::new(tree), TREE_OVERHEAD_BYTES + entries_bytes))
     }
 }
@@ -163,11 +180,21 @@ pub fn read_commit(repository: &dyn Repository, id: ObjectId) -> Result<Commit, 
     Ok(Commit::parse(&content)?)
 }
 
-pub(crate) fn read_root(repository: &dyn Repository, revision: ObjectId) -> Result<Root, RepositoryError> {
-    Ok(Root::parse(&read_as(repository, read_commit(repository, revision)?.tree, ObjectKind::Tree)?)?)
+pub(crate) fn read_root(
+    repository: &dyn Repository,
+    revision: ObjectId,
+) -> Result<Root, RepositoryError> {
+    Ok(Root::parse(&read_as(
+        repository,
+        read_commit(repository, revision)?.tree,
+        ObjectKind::Tree,
+    )?)?)
 }
 
-pub(crate) fn read_modes(repository: &dyn Repository, root: Root) -> Result<Modes, RepositoryError> {
+pub(crate) fn read_modes(
+    repository: &dyn Repository,
+    root: Root,
+) -> Result<Modes, RepositoryError> {
     root.modes.map_or(Ok(Modes::default()), |id| budget::read_modes(repository, id))
 }
 

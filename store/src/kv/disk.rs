@@ -1,4 +1,5 @@
-//! Snapshot files on a real file system. Everything that has to outlive a crash is fsynced here, file first, directory after.
+//! Snapshot files on a real file system. Everything that has to outlive a crash is fsynced here,
+//! file first, directory after.
 
 use super::FixedFile;
 use crate::error::StoreError;
@@ -15,7 +16,8 @@ const FIXED_BYTES_MAX: usize = 64 * 1024;
 
 /// Makes `dir` and its parents with mode 0700 and checks that a file can be made in it.
 pub(crate) fn make_dir(dir: &Path) -> Result<(), StoreError> {
-    // A directory that has no room, or cannot be written for another reason of the disk, is none that was badly chosen.
+    // A directory that has no room, or cannot be written for another reason of the disk, is none
+    // that was badly chosen.
     let refuse = |source: std::io::Error| {
         let named = StoreError::file("making a file", dir, &source);
         let badly_chosen = matches!(named, StoreError::Engine { .. });
@@ -83,7 +85,9 @@ pub(crate) fn append_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
 
 /// fsyncs a file or a directory.
 pub(crate) fn sync(path: &Path) -> Result<(), StoreError> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(|error| StoreError::file("syncing", path, &error))
+    File::open(path)
+        .and_then(|file| file.sync_all())
+        .map_err(|error| StoreError::file("syncing", path, &error))
 }
 
 /// Temporary name, fsync, rename, fsync of the directory.
@@ -97,14 +101,20 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> 
     rename(beside, path)
 }
 
-/// Takes the lock that RocksDB keeps on the file `path` while it has `dir` open; it is free again when the file is dropped.
-/// `None` if there is no such file, or no process can have locked it, because it cannot be opened for writing.
+/// Takes the lock that RocksDB keeps on the file `path` while it has `dir` open; it is free again
+/// when the file is dropped. `None` if there is no such file, or no process can have locked it,
+/// because it cannot be opened for writing.
 ///
-/// The lock belongs to the process: dropped in the process that has `dir` open itself, it would be gone for both.
+/// The lock belongs to the process: dropped in the process that has `dir` open itself, it would be
+/// gone for both.
 pub(crate) fn hold(dir: &Path, path: &Path) -> Result<Option<File>, StoreError> {
     let file = match OpenOptions::new().write(true).open(path) {
         Ok(file) => file,
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ReadOnlyFilesystem) => return Ok(None),
+        Err(error)
+            if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ReadOnlyFilesystem) =>
+        {
+            return Ok(None);
+        }
         Err(error) => return Err(StoreError::file("opening a file", path, &error)),
     };
     match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -163,7 +173,8 @@ pub(crate) fn clone_file(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::copy(from, to).map(drop).map_err(|error| StoreError::file("copying", from, &error))
 }
 
-/// Copies a directory of plain files: tables (`.sst`) are immutable and become hard links, the rest is copied.
+/// Copies a directory of plain files: tables (`.sst`) are immutable and become hard links, the rest
+/// is copied.
 pub(crate) fn clone_dir(from: &Path, to: &Path) -> Result<(), StoreError> {
     remove(to)?;
     make_dir(to)?;

@@ -1,4 +1,5 @@
-//! The key of a row. Nearly all are short, and an entry makes several: these are held inline, without an allocation.
+//! The key of a row. Nearly all are short, and an entry makes several: these are held inline,
+//! without an allocation.
 
 use smallvec::SmallVec;
 use std::borrow::Borrow;

@@ -7,9 +7,10 @@
 //!                                      └─ memory  for the simulation: models what a crash loses
 //! ```
 //!
-//! **Invariants.** A [`Batch`] is applied whole or not at all. Rows come in the order of their keys' bytes. A *log* instance
-//! is durable up to the last [`Kv::sync`], a *state* instance up to the last [`Kv::flush`] (it has no write-ahead log: the
-//! replicated log is one). Keys carry their shard (see [`crate::table`]); an engine never looks inside them.
+//! **Invariants.** A [`Batch`] is applied whole or not at all. Rows come in the order of their
+//! keys' bytes. A *log* instance is durable up to the last [`Kv::sync`], a *state* instance up to
+//! the last [`Kv::flush`] (it has no write-ahead log: the replicated log is one). Keys carry their
+//! shard (see [`crate::table`]); an engine never looks inside them.
 
 pub mod disk;
 mod key;
@@ -24,7 +25,8 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-/// One table (a column family of RocksDB). Names and codes are persisted: append only, never renamed.
+/// One table (a column family of RocksDB). Names and codes are persisted: append only, never
+/// renamed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
     /// Log instance: index → framed entry.
@@ -245,7 +247,12 @@ impl Batch {
     }
 
     /// Adds the removal of `[start, end)`.
-    pub fn delete_range(&mut self, table: Table, start: impl Into<Vec<u8>>, end: impl Into<Vec<u8>>) {
+    pub fn delete_range(
+        &mut self,
+        table: Table,
+        start: impl Into<Vec<u8>>,
+        end: impl Into<Vec<u8>>,
+    ) {
         self.ops.push(Op::DeleteRange(table, start.into(), end.into()));
     }
 
@@ -255,7 +262,8 @@ impl Batch {
     }
 }
 
-/// What is called with each row; [`ControlFlow::Break`] ends the visit. It must not write to the same instance.
+/// What is called with each row; [`ControlFlow::Break`] ends the visit. It must not write to the
+/// same instance.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// A row: key and value.
@@ -280,23 +288,32 @@ pub trait Kv: Send + Sync + 'static {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Calls `visit` with each row of `span` in `direction`.
-    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError>;
+    fn visit(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError>;
 
-    /// Applies `batch` whole. When this returns it is visible, but durable only after [`Kv::sync`] (log) or [`Kv::flush`].
+    /// Applies `batch` whole. When this returns it is visible, but durable only after [`Kv::sync`]
+    /// (log) or [`Kv::flush`].
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
-    /// Returns when every earlier write of a log instance is on the disk. On a state instance it does nothing.
+    /// Returns when every earlier write of a log instance is on the disk. On a state instance it
+    /// does nothing.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Moves everything from memory into table files and returns when they are on the disk, all tables at one point.
+    /// Moves everything from memory into table files and returns when they are on the disk, all
+    /// tables at one point.
     fn flush(&self) -> Result<(), StoreError>;
 
-    /// Flushes and puts a copy of the instance into the directory `into`, which must not exist; files that never change are
-    /// hard links.
+    /// Flushes and puts a copy of the instance into the directory `into`, which must not exist;
+    /// files that never change are hard links.
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError>;
 
-    /// Gives the disk back what removed rows of `span` still take. Takes a while: rows that are left are written anew. Writing
-    /// goes on meanwhile.
+    /// Gives the disk back what removed rows of `span` still take. Takes a while: rows that are
+    /// left are written anew. Writing goes on meanwhile.
     fn compact(&self, table: Table, span: &Span) -> Result<(), StoreError>;
 
     /// What the rows take on the disk, in bytes; what is not moved there yet does not count.
@@ -307,14 +324,21 @@ pub trait Kv: Send + Sync + 'static {
         Pressure::default()
     }
 
-    /// Calls `visit` with every row of `table`, past every cache, so that each byte that the files hold for it is read and
-    /// checked. Rows of ranges that were removed may be among them as long as their bytes are there.
+    /// Calls `visit` with every row of `table`, past every cache, so that each byte that the files
+    /// hold for it is read and checked. Rows of ranges that were removed may be among them as long
+    /// as their bytes are there.
     fn verify(&self, table: Table, visit: Visit<'_>) -> Result<(), StoreError> {
         self.visit(table, &Span::all(), Direction::Forward, visit)
     }
 
     /// Up to `limit` rows of `span` in `direction`.
-    fn scan(&self, table: Table, span: &Span, direction: Direction, limit: usize) -> Result<Vec<Row>, StoreError> {
+    fn scan(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Vec<Row>, StoreError> {
         let mut rows = Vec::new();
         if limit == 0 {
             return Ok(rows);
@@ -327,7 +351,8 @@ pub trait Kv: Send + Sync + 'static {
     }
 }
 
-/// An open file that keeps its length and its place on the disk: overwriting it needs no room and no descriptor.
+/// An open file that keeps its length and its place on the disk: overwriting it needs no room and
+/// no descriptor.
 pub trait FixedFile: Send + Sync {
     /// All of it.
     fn read(&self) -> Result<Vec<u8>, StoreError>;
@@ -350,11 +375,13 @@ pub trait Engine: Send + Sync + 'static {
     /// Whether an instance was ever made in `dir`.
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError>;
 
-    /// Prevents opening the instance in `dir` for writing, until what this returns is dropped. Refused as
-    /// [`StoreError::Locked`] if it is already open; does nothing if there is no instance.
+    /// Prevents opening the instance in `dir` for writing, until what this returns is dropped.
+    /// Refused as [`StoreError::Locked`] if it is already open; does nothing if there is no
+    /// instance.
     fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError>;
 
-    /// Opens what is in `dir` for reading, as opening it for writing would find it; nothing is changed. Writing fails.
+    /// Opens what is in `dir` for reading, as opening it for writing would find it; nothing is
+    /// changed. Writing fails.
     fn open_read_only(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError>;
 
     /// Makes a directory and its parents.
@@ -375,17 +402,19 @@ pub trait Engine: Send + Sync + 'static {
     /// Makes a file's content durable.
     fn sync_file(&self, path: &Path) -> Result<(), StoreError>;
 
-    /// Puts `bytes` in place of the file, durably and at once: after a crash there is the old or the new one.
+    /// Puts `bytes` in place of the file, durably and at once: after a crash there is the old or
+    /// the new one.
     fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError>;
 
     /// Opens a file to overwrite it in place; `None` if there is no such file.
     fn open_fixed(&self, path: &Path) -> Result<Option<Box<dyn FixedFile>>, StoreError>;
 
-    /// Makes the directory `to` a durable copy of `from`; files that an instance never changes are hard links.
+    /// Makes the directory `to` a durable copy of `from`; files that an instance never changes are
+    /// hard links.
     fn clone_dir(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
 
-    /// Makes the file `to` a copy of `from`; one that an instance never changes is a hard link. Durable after
-    /// [`Engine::sync_file`].
+    /// Makes the file `to` a copy of `from`; one that an instance never changes is a hard link.
+    /// Durable after [`Engine::sync_file`].
     fn clone_file(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
 
     /// Renames a directory, durably. Its files were synced before.
@@ -410,7 +439,8 @@ mod tests {
 
     #[test]
     fn table_names_are_unique() {
-        let mut names: Vec<_> = Table::OF_LOG.iter().chain(&Table::OF_STATE).map(|table| table.name()).collect();
+        let mut names: Vec<_> =
+            Table::OF_LOG.iter().chain(&Table::OF_STATE).map(|table| table.name()).collect();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), Table::OF_LOG.len() + Table::OF_STATE.len());

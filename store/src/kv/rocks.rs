@@ -1,34 +1,42 @@
 //! RocksDB. The only file that knows its name.
 //!
-//! A *log* instance writes its WAL by hand ([`Kv::sync`]) and recovers with `TolerateCorruptedTailRecords`: the default mode
-//! silently drops everything behind a flipped bit. A *state* instance has no WAL (the replicated log is one) and flushes all
-//! tables at one point, so that the last applied position never reaches the disk without its effects.
+//! A *log* instance writes its WAL by hand ([`Kv::sync`]) and recovers with
+//! `TolerateCorruptedTailRecords`: the default mode silently drops everything behind a flipped bit.
+//! A *state* instance has no WAL (the replicated log is one) and flushes all tables at one point,
+//! so that the last applied position never reaches the disk without its effects.
 
 use super::write_back::WriteBack;
-use super::{Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Pressure, Span, Table, Visit, disk};
+use super::{
+    Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Pressure, Span, Table, Visit, disk,
+};
 use crate::error::StoreError;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::statistics::Ticker;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType,
-    DBRecoveryMode, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
+    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
+    DBCompressionType, DBRecoveryMode, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch,
+    WriteOptions,
 };
 use saltern_wire::level::Newer;
 use saltern_wire::testing::planted::{self, Planted};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Memory for blocks read from table files, shared by all tables of an instance, in bytes. An idle master stays small.
+/// Memory for blocks read from table files, shared by all tables of an instance, in bytes. An idle
+/// master stays small.
 const BLOCK_CACHE_BYTES: usize = 32 * 1024 * 1024;
-/// Memory for unflushed rows over all tables of an instance, in bytes: a flush of this size takes a fraction of a second.
+/// Memory for unflushed rows over all tables of an instance, in bytes: a flush of this size takes a
+/// fraction of a second.
 const WRITE_BUFFER_BYTES: usize = 64 * 1024 * 1024;
-/// RocksDB stops all writes while so many full buffers of a table wait for the disk. With two, a burst of returns stood still for up to
-/// 770 ms whenever a second one was full before the first was written. What waits beyond [`WRITE_BUFFER_BYTES`] is the price.
+/// RocksDB stops all writes while so many full buffers of a table wait for the disk. With two, a
+/// burst of returns stood still for up to 770 ms whenever a second one was full before the first
+/// was written. What waits beyond [`WRITE_BUFFER_BYTES`] is the price.
 const WRITE_BUFFERS_MAX: i32 = 4;
-/// Share of the memory for unflushed rows that says which rows are not among them: 8 bits for a row of 100 bytes. A table that has
-/// such a filter holds that memory from its start.
+/// Share of the memory for unflushed rows that says which rows are not among them: 8 bits for a row
+/// of 100 bytes. A table that has such a filter holds that memory from its start.
 const MEMTABLE_BLOOM_SHARE: f64 = 0.01;
-/// Most table files held open by an instance. The process has 20,000 descriptors, nearly all of them for minions.
+/// Most table files held open by an instance. The process has 20,000 descriptors, nearly all of
+/// them for minions.
 const OPEN_FILES_MAX: i32 = 512;
 /// A WAL beyond this size makes RocksDB flush the tables that hold it back, in bytes.
 const WAL_BYTES_MAX: u64 = 128 * 1024 * 1024;
@@ -54,25 +62,38 @@ impl RocksEngine {
         disk::make_dir(dir)?;
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         refuse_headless(dir)?;
-        let db = DB::open_cf_descriptors(&instance_options(kind), dir, families(kind, &cache, false))
-            .map_err(|error| open_error(dir, &error))?;
-        Ok(Arc::new(RocksKv { db, path: dir.to_path_buf(), kind, read_options: ReadOptions::default(), counted: None }))
+        let db =
+            DB::open_cf_descriptors(&instance_options(kind), dir, families(kind, &cache, false))
+                .map_err(|error| open_error(dir, &error))?;
+        Ok(Arc::new(RocksKv {
+            db,
+            path: dir.to_path_buf(),
+            kind,
+            read_options: ReadOptions::default(),
+            counted: None,
+        }))
     }
 }
 
-/// The column families of an instance. Every instance has one called `default`; we keep nothing in it.
+/// The column families of an instance. Every instance has one called `default`; we keep nothing in
+/// it.
 fn families(kind: Kind, cache: &Cache, verifying: bool) -> Vec<ColumnFamilyDescriptor> {
     let names = kind.tables().iter().map(|table| table.name()).chain(["default"]);
-    names.map(|name| ColumnFamilyDescriptor::new(name, table_options(name, cache, verifying))).collect()
+    names
+        .map(|name| ColumnFamilyDescriptor::new(name, table_options(name, cache, verifying)))
+        .collect()
 }
 
-/// RocksDB makes a new database where the file CURRENT is missing and removes the tables of the old one: not where there
-/// are any.
+/// RocksDB makes a new database where the file CURRENT is missing and removes the tables of the old
+/// one: not where there are any.
 fn refuse_headless(dir: &Path) -> Result<(), StoreError> {
     let names = disk::list(dir)?;
     let has_data = names.iter().any(|name| name.ends_with(".sst") || name.ends_with(".log"));
     if has_data && !names.iter().any(|name| name == "CURRENT") {
-        return Err(StoreError::corrupt(format!("the database in {}", dir.display()), "its file CURRENT is missing"));
+        return Err(StoreError::corrupt(
+            format!("the database in {}", dir.display()),
+            "its file CURRENT is missing",
+        ));
     }
     Ok(())
 }
@@ -106,7 +127,8 @@ fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     blocks.set_bloom_filter(10.0, false);
-    // For a verification, outside of the cache: then they are read, and checked, as soon as a table is opened.
+    // For a verification, outside of the cache: then they are read, and checked, as soon as a table
+    // is opened.
     blocks.set_cache_index_and_filter_blocks(!verifying);
     let mut options = Options::default();
     options.set_block_based_table_factory(&blocks);
@@ -114,8 +136,12 @@ fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES / 2);
     options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
-    if [Table::Requests, Table::Progress, Table::Returns, Table::Parts].map(Table::name).contains(&name) {
-        // Most rows that are looked for among those in memory are not there: request ids, pieces of returns.
+    if [Table::Requests, Table::Progress, Table::Returns, Table::Parts]
+        .map(Table::name)
+        .contains(&name)
+    {
+        // Most rows that are looked for among those in memory are not there: request ids, pieces of
+        // returns.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_SHARE);
     }
@@ -172,7 +198,9 @@ impl RocksKv {
     /// The same, summed over all tables.
     fn sum(&self, name: &str) -> u64 {
         let families = self.kind.tables().iter().filter_map(|table| self.family(*table).ok());
-        families.filter_map(|family| self.db.property_int_value_cf(family, name).ok().flatten()).sum()
+        families
+            .filter_map(|family| self.db.property_int_value_cf(family, name).ok().flatten())
+            .sum()
     }
 }
 
@@ -187,10 +215,18 @@ impl Kv for RocksKv {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.db.get_cf_opt(self.family(table)?, key, &self.read_options).map_err(|error| self.fail("reading", &error))
+        self.db
+            .get_cf_opt(self.family(table)?, key, &self.read_options)
+            .map_err(|error| self.fail("reading", &error))
     }
 
-    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn visit(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(span.start.clone());
         if let Some(end) = &span.end {
@@ -213,7 +249,10 @@ impl Kv for RocksKv {
         rows.status().map_err(|error| self.fail("reading", &error))
     }
 
-    #[allow(deprecated, reason = "it is called of no use without removed ranges, and these are what it is used for")]
+    #[allow(
+        deprecated,
+        reason = "it is called of no use without removed ranges, and these are what it is used for"
+    )]
     fn verify(&self, table: Table, visit: Visit<'_>) -> Result<(), StoreError> {
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
@@ -229,19 +268,28 @@ impl Kv for RocksKv {
             rows.next();
         }
         rows.status().map_err(|error| self.fail("reading", &error))?;
-        // What is not a row (filters, properties) is read when a table is opened, and passed over if it is bad: it is only
-        // counted. It does no harm here, but it must not travel.
-        match self.counted.as_ref().map_or(0, |counted| counted.get_ticker_count(Ticker::BlockChecksumMismatchCount)) {
+        // What is not a row (filters, properties) is read when a table is opened, and passed over
+        // if it is bad: it is only counted. It does no harm here, but it must not travel.
+        match self
+            .counted
+            .as_ref()
+            .map_or(0, |counted| counted.get_ticker_count(Ticker::BlockChecksumMismatchCount))
+        {
             0 => Ok(()),
             bad => {
                 let what = format!("the database in {}", self.path.display());
-                Err(StoreError::corrupt(what, format!("{bad} blocks of its tables do not fit their checksums")))
+                Err(StoreError::corrupt(
+                    what,
+                    format!("{bad} blocks of its tables do not fit their checksums"),
+                ))
             }
         }
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut writes = WriteBatch::with_capacity_bytes(batch.ops.iter().map(|op| op.bytes() + OP_HEADER_BYTES).sum());
+        let mut writes = WriteBatch::with_capacity_bytes(
+            batch.ops.iter().map(|op| op.bytes() + OP_HEADER_BYTES).sum(),
+        );
         for ops in batch.ops.chunk_by(|a, b| a.table() == b.table()) {
             let family = self.family(ops[0].table())?;
             for op in ops {
@@ -259,21 +307,30 @@ impl Kv for RocksKv {
 
     fn sync(&self) -> Result<(), StoreError> {
         match self.kind {
-            Kind::Log => self.db.flush_wal(true).map_err(|error| self.fail("syncing the write-ahead log", &error)),
+            Kind::Log => self
+                .db
+                .flush_wal(true)
+                .map_err(|error| self.fail("syncing the write-ahead log", &error)),
             Kind::State => Ok(()),
         }
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        let families = self.kind.tables().iter().map(|table| self.family(*table)).collect::<Result<Vec<_>, _>>()?;
+        let families = self
+            .kind
+            .tables()
+            .iter()
+            .map(|table| self.family(*table))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut options = FlushOptions::default();
         options.set_wait(true);
         self.db.flush_cfs_opt(&families, &options).map_err(|error| self.fail("flushing", &error))
     }
 
     fn compact(&self, table: Table, span: &Span) -> Result<(), StoreError> {
-        // Dropping whole files (`delete_files_in_range`) would be cheaper and wrong: it may drop the file with a removal and keep
-        // an older one, which straddles the range's end, with the rows that were removed.
+        // Dropping whole files (`delete_files_in_range`) would be cheaper and wrong: it may drop
+        // the file with a removal and keep an older one, which straddles the range's end, with the
+        // rows that were removed.
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         let start = span.start.as_slice();
@@ -285,14 +342,18 @@ impl Kv for RocksKv {
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
         self.kind.tables().iter().try_fold(0, |sum: u64, table| {
-            let bytes = self.db.property_int_value_cf(self.family(*table)?, "rocksdb.live-sst-files-size");
-            Ok(sum.saturating_add(bytes.map_err(|error| self.fail("asking for its size", &error))?.unwrap_or(0)))
+            let bytes =
+                self.db.property_int_value_cf(self.family(*table)?, "rocksdb.live-sst-files-size");
+            Ok(sum.saturating_add(
+                bytes.map_err(|error| self.fail("asking for its size", &error))?.unwrap_or(0),
+            ))
         })
     }
 
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
         // RocksDB flushes inside, all tables at one point.
-        let made = Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(into));
+        let made =
+            Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(into));
         made.map_err(|error| self.fail("making a checkpoint", &error))?;
         for name in disk::list(into)? {
             disk::sync(&into.join(name))?;
@@ -325,8 +386,9 @@ impl Engine for RocksEngine {
         options.create_missing_column_families(false);
         options.enable_statistics();
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
-        let db = DB::open_cf_descriptors_read_only(&options, dir, families(kind, &cache, true), false)
-            .map_err(|error| open_error(dir, &error))?;
+        let db =
+            DB::open_cf_descriptors_read_only(&options, dir, families(kind, &cache, true), false)
+                .map_err(|error| open_error(dir, &error))?;
         Ok(Arc::new(RocksKv {
             db,
             path: dir.to_path_buf(),

@@ -1,10 +1,12 @@
-//! A write-back cache before a state instance: small batches gather in memory, and reach the engine as one.
+//! A write-back cache before a state instance: small batches gather in memory, and reach the engine
+//! as one.
 //!
-//! Every call of apply overwrites the same few rows that say where it stands. The engine would keep each version, and a write costs
-//! it more than applying a small command. A state instance is durable only up to its last flush, so waiting here loses nothing.
+//! Every call of apply overwrites the same few rows that say where it stands. The engine would keep
+//! each version, and a write costs it more than applying a small command. A state instance is
+//! durable only up to its last flush, so waiting here loses nothing.
 //!
-//! **Invariants.** Readers see every batch that was written. The engine gets whole batches, in their order, so it always stands
-//! between two of them. Once it has refused one, everything fails.
+//! **Invariants.** Readers see every batch that was written. The engine gets whole batches, in
+//! their order, so it always stands between two of them. Once it has refused one, everything fails.
 
 use super::{Batch, Direction, Key, Kv, Op, Pressure, Span, Table, Visit};
 use crate::error::StoreError;
@@ -16,7 +18,8 @@ use std::sync::Arc;
 /// Bytes of keys and values that are kept: the engine takes them in a few milliseconds.
 const BYTES_MAX: usize = 256 * 1024;
 
-/// Rows of a table that a visit looks through. With more, it drains the cache whether they concern it or not.
+/// Rows of a table that a visit looks through. With more, it drains the cache whether they concern
+/// it or not.
 const SEARCHED_ROWS_MAX: usize = 64;
 
 /// A state instance with its cache. Dropping it hands the rest to the engine.
@@ -38,7 +41,9 @@ struct Cache {
 
 impl Cache {
     fn check(&self) -> Result<(), StoreError> {
-        self.failure.clone().map_or(Ok(()), |cause| Err(StoreError::engine("writing", &self.dir, cause)))
+        self.failure
+            .clone()
+            .map_or(Ok(()), |cause| Err(StoreError::engine("writing", &self.dir, cause)))
     }
 
     fn may_have_row_in(&self, table: Table, span: &Span) -> bool {
@@ -55,7 +60,11 @@ impl Cache {
     }
 
     /// Hands everything to `engine`, in one batch with `later`.
-    fn drain(&mut self, engine: &dyn Kv, later: impl IntoIterator<Item = Op>) -> Result<(), StoreError> {
+    fn drain(
+        &mut self,
+        engine: &dyn Kv,
+        later: impl IntoIterator<Item = Op>,
+    ) -> Result<(), StoreError> {
         self.check()?;
         let mut batch = Batch::default();
         for (table, rows) in &mut self.tables {
@@ -102,7 +111,13 @@ impl Kv for WriteBack {
         cached.map_or_else(|| self.engine.get(table, key), Ok)
     }
 
-    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn visit(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
         let is_cached = self.shared()?.may_have_row_in(table, span);
         let engine = if is_cached { self.drained()? } else { &*self.engine };
         engine.visit(table, span, direction, visit)
@@ -115,7 +130,9 @@ impl Kv for WriteBack {
             match op {
                 Op::Put(table, key, value) => cache.set(table, key, Some(value)),
                 Op::Delete(table, key) => cache.set(table, key, None),
-                Op::DeleteRange(..) => return cache.drain(&*self.engine, std::iter::once(op).chain(ops)),
+                Op::DeleteRange(..) => {
+                    return cache.drain(&*self.engine, std::iter::once(op).chain(ops));
+                }
             }
             if cache.bytes > BYTES_MAX {
                 return cache.drain(&*self.engine, ops);
@@ -171,11 +188,13 @@ mod tests {
     const TABLES: [Table; 2] = [Table::Meta, Table::Mine];
 
     fn op() -> impl Strategy<Value = Op> {
-        (0..10, 0..TABLES.len(), 0..4_u8, any::<u8>()).prop_map(|(kind, table, key, byte)| match kind {
-            0 => Op::DeleteRange(TABLES[table], vec![key], vec![key + 2]),
-            1 | 2 => Op::Delete(TABLES[table], [key][..].into()),
-            3 => Op::Put(TABLES[table], [key][..].into(), vec![byte; BYTES_MAX / 2]),
-            _ => Op::Put(TABLES[table], [key][..].into(), vec![byte]),
+        (0..10, 0..TABLES.len(), 0..4_u8, any::<u8>()).prop_map(|(kind, table, key, byte)| {
+            match kind {
+                0 => Op::DeleteRange(TABLES[table], vec![key], vec![key + 2]),
+                1 | 2 => Op::Delete(TABLES[table], [key][..].into()),
+                3 => Op::Put(TABLES[table], [key][..].into(), vec![byte; BYTES_MAX / 2]),
+                _ => Op::Put(TABLES[table], [key][..].into(), vec![byte]),
+            }
         })
     }
 
@@ -190,7 +209,8 @@ mod tests {
         let dir = Path::new("state");
         let engine = machine.open_state(dir)?;
         let cached = WriteBack::new(Arc::clone(&engine), dir);
-        let put = || cached.write(Batch { ops: vec![Op::Put(Table::Mine, [1][..].into(), vec![1])] });
+        let put =
+            || cached.write(Batch { ops: vec![Op::Put(Table::Mine, [1][..].into(), vec![1])] });
         put()?;
         machine.fail_writes(std::io::ErrorKind::StorageFull);
         assert!(cached.flush().is_err());

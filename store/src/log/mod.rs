@@ -8,25 +8,28 @@
 //!                                                     └────▶ the durable mark
 //! ```
 //!
-//! **Invariants.** Indexes are contiguous from behind the purged position to [`Log::last`]. What is queued is visible to
-//! readers at once and durable when its callback has been called with `Ok`. Entries leave the tail only after they were
-//! written. Callbacks come in the order of the calls. Every entry, the vote and the positions carry a version and a CRC32C
-//! ([`crate::frame`]); one that does not fit is [`StoreError::Corrupt`], found when the log is opened.
+//! **Invariants.** Indexes are contiguous from behind the purged position to [`Log::last`]. What is
+//! queued is visible to readers at once and durable when its callback has been called with `Ok`.
+//! Entries leave the tail only after they were written. Callbacks come in the order of the calls.
+//! Every entry, the vote and the positions carry a version and a CRC32C ([`crate::frame`]); one
+//! that does not fit is [`StoreError::Corrupt`], found when the log is opened.
 //!
-//! Beside the log stands the durable mark ([`crate::mark`]): every synced group has a number, its generation, and a log that
-//! comes back behind its mark is corrupt. The mark is written after each group, and synced when the log pauses or after a few groups.
+//! Beside the log stands the durable mark ([`crate::mark`]): every synced group has a number, its
+//! generation, and a log that comes back behind its mark is corrupt. The mark is written after each
+//! group, and synced when the log pauses or after a few groups.
 //!
-//! **It refuses** to go on after a failed write or sync, because the disk's content is then unknown, or once any of this copy is
-//! suspect ([`StoreHealth`]): every callback gets an error from then on, and the master stops. A process that has not ended seconds
-//! after a failed write is aborted.
+//! **It refuses** to go on after a failed write or sync, because the disk's content is then
+//! unknown, or once any of this copy is suspect ([`StoreHealth`]): every callback gets an error
+//! from then on, and the master stops. A process that has not ended seconds after a failed write is
+//! aborted.
 
 mod size;
 mod writer;
 
 use crate::error::StoreError;
+use crate::health::StoreHealth;
 use crate::kv::{Direction, Engine, Kv, Pressure, Span, Table};
 use crate::mark::{self, Mark, MarkRow};
-use crate::health::StoreHealth;
 use crate::table::{log_index, log_key};
 use crate::{frame, table};
 use saltern_wire::cast;
@@ -42,10 +45,12 @@ use writer::{Op, Writer};
 
 pub(crate) use writer::parse_generation;
 
-/// Entries kept in memory, in bytes of their encoding: what followers that keep up still need, many times over.
+/// Entries kept in memory, in bytes of their encoding: what followers that keep up still need, many
+/// times over.
 const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The same in entries. Small entries take several times their encoding, and memory that is used again costs no page faults.
+/// The same in entries. Small entries take several times their encoding, and memory that is used
+/// again costs no page faults.
 const TAIL_ENTRIES_MAX: usize = 8192;
 
 /// What the log keeps.
@@ -56,7 +61,8 @@ pub trait LogEntry: Clone + Send + Sync + 'static {
     fn encode(&self) -> Vec<u8>;
     /// The inverse of [`LogEntry::encode`], or what is wrong with the bytes.
     fn decode(bytes: &[u8]) -> Result<Self, String>;
-    /// If `bytes` are of a format that only a newer build reads: its version, and the newest that this build reads.
+    /// If `bytes` are of a format that only a newer build reads: its version, and the newest that
+    /// this build reads.
     fn newer(bytes: &[u8]) -> Option<(u8, u8)>;
 }
 
@@ -65,11 +71,13 @@ pub trait LogEntry: Clone + Send + Sync + 'static {
 pub enum FlushBy {
     /// One thread of the log's own, which takes what is waiting as one group.
     Thread,
-    /// The calling thread, before the call returns. For the simulation: no threads, no order but that of the calls.
+    /// The calling thread, before the call returns. For the simulation: no threads, no order but
+    /// that of the calls.
     Caller,
 }
 
-/// Called once, when a write is durable or has failed. Called from the log's thread: it must not block.
+/// Called once, when a write is durable or has failed. Called from the log's thread: it must not
+/// block.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// Where the log begins.
@@ -81,7 +89,8 @@ pub struct Purged {
     pub position: Vec<u8>,
 }
 
-/// A handle on the log; clones share it. The last one dropped ends the thread after it has written what is queued.
+/// A handle on the log; clones share it. The last one dropped ends the thread after it has written
+/// what is queued.
 pub struct Log<E: LogEntry> {
     writer: Arc<Writer<E>>,
 }
@@ -94,7 +103,8 @@ impl<E: LogEntry> Clone for Log<E> {
 
 /// What is known about the log in memory; the queue's effects are in it already.
 pub(crate) struct Tail<E> {
-    /// Contiguous, up to the last entry: the entry, its length, and the number of the queued operation that brought it.
+    /// Contiguous, up to the last entry: the entry, its length, and the number of the queued
+    /// operation that brought it.
     entries: VecDeque<(E, usize, u64)>,
     bytes: usize,
     sizes: Sizes,
@@ -109,9 +119,14 @@ pub(crate) struct Tail<E> {
 }
 
 impl<E: LogEntry> Log<E> {
-    /// Opens (or makes) the log in `dir`, with its mark beside it, and checks every entry in it and both against each other.
-    /// What turns out to be corrupt, now or later, is noted in `health`.
-    pub fn open(engine: &dyn Engine, dir: &Path, flush: FlushBy, health: StoreHealth) -> Result<Self, StoreError> {
+    /// Opens (or makes) the log in `dir`, with its mark beside it, and checks every entry in it and
+    /// both against each other. What turns out to be corrupt, now or later, is noted in `health`.
+    pub fn open(
+        engine: &dyn Engine,
+        dir: &Path,
+        flush: FlushBy,
+        health: StoreHealth,
+    ) -> Result<Self, StoreError> {
         let opened = Self::open_checked(engine, dir, flush, &health);
         health.noted(opened)
     }
@@ -142,7 +157,8 @@ impl<E: LogEntry> Log<E> {
         Ok(Self { writer: Writer::start(kv, dir, tail, (mark, standing), flush, health)? })
     }
 
-    /// Adds entries behind the last one; `done` is called when they are durable. They are readable at once.
+    /// Adds entries behind the last one; `done` is called when they are durable. They are readable
+    /// at once.
     ///
     /// Entries that do not follow the last one (or the purged position) are refused through `done`.
     pub fn append(&self, entries: Vec<E>, done: Done) {
@@ -169,8 +185,13 @@ impl<E: LogEntry> Log<E> {
         self.writer.queue(queue, op, true, Some(done));
     }
 
-    /// Entries of `range` that there are, in order, at least one if there is any, then as many as fit `bytes_max`.
-    pub fn read(&self, range: impl RangeBounds<u64>, bytes_max: Option<usize>) -> Result<Vec<E>, StoreError> {
+    /// Entries of `range` that there are, in order, at least one if there is any, then as many as
+    /// fit `bytes_max`.
+    pub fn read(
+        &self,
+        range: impl RangeBounds<u64>,
+        bytes_max: Option<usize>,
+    ) -> Result<Vec<E>, StoreError> {
         self.writer.health().noted(self.read_checked(range, bytes_max))
     }
 
@@ -179,7 +200,11 @@ impl<E: LogEntry> Log<E> {
         self.writer.lock().tail.first().is_some_and(|first| first <= index)
     }
 
-    fn read_checked(&self, range: impl RangeBounds<u64>, bytes_max: Option<usize>) -> Result<Vec<E>, StoreError> {
+    fn read_checked(
+        &self,
+        range: impl RangeBounds<u64>,
+        bytes_max: Option<usize>,
+    ) -> Result<Vec<E>, StoreError> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start.saturating_add(1),
@@ -190,7 +215,8 @@ impl<E: LogEntry> Log<E> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        let mut taken = Taken { entries: Vec::new(), bytes: 0, bytes_max: bytes_max.unwrap_or(usize::MAX) };
+        let mut taken =
+            Taken { entries: Vec::new(), bytes: 0, bytes_max: bytes_max.unwrap_or(usize::MAX) };
         let cuts = self.writer.lock().tail.cuts;
         let (start, split, cached) = self.lock_and_split(start, end, taken.bytes_max);
         if start < split {
@@ -207,9 +233,14 @@ impl<E: LogEntry> Log<E> {
         Ok(taken.entries)
     }
 
-    /// Clips `[start, end)` to what there is: where reading starts, where the tail takes over from the disk, and what the
-    /// tail has, up to `bytes_max`.
-    fn lock_and_split(&self, start: u64, end: u64, bytes_max: usize) -> (u64, u64, Vec<(E, usize)>) {
+    /// Clips `[start, end)` to what there is: where reading starts, where the tail takes over from
+    /// the disk, and what the tail has, up to `bytes_max`.
+    fn lock_and_split(
+        &self,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> (u64, u64, Vec<(E, usize)>) {
         let queue = self.writer.lock();
         let tail = &queue.tail;
         let Some(last) = tail.last else { return (0, 0, Vec::new()) };
@@ -232,15 +263,23 @@ impl<E: LogEntry> Log<E> {
 
     /// Reads `[start, end)` from the disk.
     /// `cuts`: how often the log had been truncated before the range was looked at.
-    fn read_disk(&self, start: u64, end: u64, cuts: u64, taken: &mut Taken<E>) -> Result<(), StoreError> {
+    fn read_disk(
+        &self,
+        start: u64,
+        end: u64,
+        cuts: u64,
+        taken: &mut Taken<E>,
+    ) -> Result<(), StoreError> {
         let span = Span::between(log_key(start), log_key(end));
         let mut next = start;
         let mut wrong = None;
         let mut full = false;
-        // A purge or a truncation may have overtaken this read: then there is nothing to complain about.
+        // A purge or a truncation may have overtaken this read: then there is nothing to complain
+        // about.
         let is_gone = |index: u64| {
             let queue = self.writer.lock();
-            queue.tail.cuts != cuts || queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= index)
+            queue.tail.cuts != cuts
+                || queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= index)
         };
         self.writer.kv().visit(Table::Log, &span, Direction::Forward, &mut |key, row| {
             let read = log_index(key).and_then(|index| {
@@ -281,7 +320,8 @@ impl<E: LogEntry> Log<E> {
         self.writer.lock().tail.last
     }
 
-    /// Removes every entry behind `index` (all of them for `None`), ordered with the appends around it.
+    /// Removes every entry behind `index` (all of them for `None`), ordered with the appends around
+    /// it.
     pub fn truncate_after(&self, index: Option<u64>, done: Done) {
         let from = index.map_or(0, |index| index.saturating_add(1));
         let mut queue = self.writer.lock();
@@ -289,8 +329,9 @@ impl<E: LogEntry> Log<E> {
         self.writer.queue(queue, Op::Truncate { from }, true, Some(done));
     }
 
-    /// Removes every entry up to `upto` and remembers `position` as where the log begins. The caller has a durable
-    /// snapshot that covers it. May lie behind the last entry: the log is empty then and goes on at `upto + 1`.
+    /// Removes every entry up to `upto` and remembers `position` as where the log begins. The
+    /// caller has a durable snapshot that covers it. May lie behind the last entry: the log is
+    /// empty then and goes on at `upto + 1`.
     pub fn purge(&self, upto: u64, position: Vec<u8>, done: Done) {
         let mut queue = self.writer.lock();
         if queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= upto) {
@@ -323,7 +364,8 @@ impl<E: LogEntry> Log<E> {
         self.writer.lock().tail.vote.clone()
     }
 
-    /// Keeps the committed position. Not synced: it becomes durable with the next synced write, and an older one is harmless.
+    /// Keeps the committed position. Not synced: it becomes durable with the next synced write, and
+    /// an older one is harmless.
     pub fn save_committed(&self, committed: Vec<u8>) {
         let mut queue = self.writer.lock();
         queue.tail.committed = Some(committed.clone());
@@ -340,7 +382,8 @@ impl<E: LogEntry> Log<E> {
         self.writer.kv().pressure()
     }
 
-    /// How many groups have been synced so far: beside the number of appends it tells how well they share their syncs.
+    /// How many groups have been synced so far: beside the number of appends it tells how well they
+    /// share their syncs.
     pub fn syncs(&self) -> u64 {
         self.writer.lock().syncs
     }
@@ -360,7 +403,10 @@ fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
 }
 
 fn missing(index: u64, next: u64) -> StoreError {
-    StoreError::corrupt(format!("log entry {index}"), format!("it is not there, the next one is {next}"))
+    StoreError::corrupt(
+        format!("log entry {index}"),
+        format!("it is not there, the next one is {next}"),
+    )
 }
 
 /// Entries on their way to a reader.
@@ -383,7 +429,8 @@ impl<E> Taken<E> {
 }
 
 impl<E: LogEntry> Tail<E> {
-    /// Reads the positions and checks every entry: its frame, its content, and that none is missing.
+    /// Reads the positions and checks every entry: its frame, its content, and that none is
+    /// missing.
     pub(crate) fn load(kv: &dyn Kv) -> Result<(Self, MarkRow), StoreError> {
         let meta = |name: &str| -> Result<Option<Vec<u8>>, StoreError> {
             let row = kv.get(Table::LogMeta, &table::key(&[name.as_bytes()]))?;
@@ -457,10 +504,16 @@ impl<E: LogEntry> Tail<E> {
         self.entries.push_back((entry, len, number));
     }
 
-    /// Drops the oldest entries that are on the disk (their operation is at most `written`) until the rest fits.
+    /// Drops the oldest entries that are on the disk (their operation is at most `written`) until
+    /// the rest fits.
     fn evict(&mut self, written: u64) {
-        while self.entries.len() > TAIL_ENTRIES_MAX || (self.bytes > TAIL_BYTES_MAX && self.entries.len() > 1) {
-            let Some((_, len, _)) = self.entries.pop_front_if(|(_, _, number)| *number <= written) else { return };
+        while self.entries.len() > TAIL_ENTRIES_MAX
+            || (self.bytes > TAIL_BYTES_MAX && self.entries.len() > 1)
+        {
+            let Some((_, len, _)) = self.entries.pop_front_if(|(_, _, number)| *number <= written)
+            else {
+                return;
+            };
             self.bytes -= len;
         }
     }
@@ -468,14 +521,16 @@ impl<E: LogEntry> Tail<E> {
     fn truncate(&mut self, from: u64) {
         self.cuts += 1;
         self.sizes.truncate(from);
-        while let Some((_, len, _)) = self.entries.pop_back_if(|(entry, ..)| entry.index() >= from) {
+        while let Some((_, len, _)) = self.entries.pop_back_if(|(entry, ..)| entry.index() >= from)
+        {
             self.bytes -= len;
         }
         self.last = self.last.filter(|_| from > self.begin).map(|last| last.min(from - 1));
     }
 
     fn purge(&mut self, upto: u64, position: Vec<u8>) {
-        while let Some((_, len, _)) = self.entries.pop_front_if(|(entry, ..)| entry.index() <= upto) {
+        while let Some((_, len, _)) = self.entries.pop_front_if(|(entry, ..)| entry.index() <= upto)
+        {
             self.bytes -= len;
         }
         self.last = self.last.filter(|last| *last > upto);
@@ -486,7 +541,8 @@ impl<E: LogEntry> Tail<E> {
 }
 
 pub(crate) fn split_purged(row: &[u8]) -> Result<Purged, StoreError> {
-    let (index, position) =
-        row.split_first_chunk::<8>().ok_or_else(|| StoreError::corrupt("the log's beginning", "it has no index"))?;
+    let (index, position) = row
+        .split_first_chunk::<8>()
+        .ok_or_else(|| StoreError::corrupt("the log's beginning", "it has no index"))?;
     Ok(Purged { index: u64::from_be_bytes(*index), position: position.to_vec() })
 }

@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 /// Bytes between two marks.
 const STEP_BYTES: u64 = 1024 * 1024;
 
-/// Bytes that were purged before the disk is asked to give them back: table files are a little larger, and the write-ahead
-/// log twice that.
+/// Bytes that were purged before the disk is asked to give them back: table files are a little
+/// larger, and the write-ahead log twice that.
 const RECLAIM_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Lengths of the entries, by steps.
@@ -63,7 +63,10 @@ impl Sizes {
 
     fn bytes_after(&self, index: u64) -> u64 {
         let before = self.marks.partition_point(|(mark, _)| *mark <= index);
-        let sum = before.checked_sub(1).and_then(|last| self.marks.get(last)).map_or(self.purged, |(_, sum)| *sum);
+        let sum = before
+            .checked_sub(1)
+            .and_then(|last| self.marks.get(last))
+            .map_or(self.purged, |(_, sum)| *sum);
         self.total - sum
     }
 
@@ -96,17 +99,20 @@ impl<E: LogEntry> Log<E> {
         self.writer.lock().tail.sizes.bytes_after(index)
     }
 
-    /// Up to which entry it may be purged so that about `bytes` stay; 0 if it has no more than that.
+    /// Up to which entry it may be purged so that about `bytes` stay; 0 if it has no more than
+    /// that.
     pub fn index_leaving(&self, bytes: u64) -> u64 {
         self.writer.lock().tail.sizes.index_leaving(bytes)
     }
 
-    /// Gives the disk back what purged entries took, once that is worth it. Takes a while: not for a thread that must not wait.
-    /// Whether there was anything to give back.
+    /// Gives the disk back what purged entries took, once that is worth it. Takes a while: not for
+    /// a thread that must not wait. Whether there was anything to give back.
     pub fn reclaim(&self) -> Result<bool, StoreError> {
         let span = {
             let mut queue = self.writer.lock();
-            let Some(purged) = queue.tail.purged.as_ref().map(|purged| purged.index) else { return Ok(false) };
+            let Some(purged) = queue.tail.purged.as_ref().map(|purged| purged.index) else {
+                return Ok(false);
+            };
             if !queue.tail.sizes.take_reclaim() {
                 return Ok(false);
             }
@@ -134,7 +140,11 @@ mod tests {
         assert_eq!(sizes.bytes(), 10 * STEP_BYTES);
         assert_eq!(sizes.bytes_after(0), 10 * STEP_BYTES);
         assert_eq!(sizes.bytes_after(20), 5 * STEP_BYTES);
-        assert_eq!(sizes.bytes_after(22), 5 * STEP_BYTES, "the step that it stands in counts whole");
+        assert_eq!(
+            sizes.bytes_after(22),
+            5 * STEP_BYTES,
+            "the step that it stands in counts whole"
+        );
         assert_eq!(sizes.bytes_after(40), 0);
         assert_eq!(sizes.index_leaving(2 * STEP_BYTES), 32);
         assert_eq!(sizes.index_leaving(10 * STEP_BYTES), 0, "there is no more than that");

@@ -1,13 +1,13 @@
-//! The log's writer: a queue of operations, taken in groups, each group one batch and at most one sync. It answers the
-//! callers of a group first, and writes the durable mark then.
+//! The log's writer: a queue of operations, taken in groups, each group one batch and at most one
+//! sync. It answers the callers of a group first, and writes the durable mark then.
 
 use super::{Done, FlushBy, LogEntry, Tail};
 use crate::error::StoreError;
+use crate::health::StoreHealth;
 use crate::kv::{Batch, Key, Kv, Table};
 use crate::mark::{self, Mark, MarkRow};
-use crate::health::StoreHealth;
-use crate::table::{log_end, log_key};
 use crate::priority::raise_priority;
+use crate::table::{log_end, log_key};
 use crate::{frame, table};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use saltern_wire::fault_point;
@@ -20,7 +20,8 @@ use std::time::Duration;
 /// How long a process may live on after its log has failed: its ordinary end takes a second or two.
 const LAST_WAIT: Duration = Duration::from_secs(10);
 
-/// Groups after which the mark is synced although the log does not pause. A sync of the mark costs as much as one of a group.
+/// Groups after which the mark is synced although the log does not pause. A sync of the mark costs
+/// as much as one of a group.
 const UNSYNCED_MARKS_MAX: u32 = 16;
 
 /// A pause of the log after which the mark is synced: longer than the steps of one job lie apart.
@@ -94,7 +95,8 @@ struct Shared<E> {
     kv: Arc<dyn Kv>,
     dir: PathBuf,
     health: StoreHealth,
-    /// What the mark will say when the next group is synced; the thread that writes a group holds it.
+    /// What the mark will say when the next group is synced; the thread that writes a group holds
+    /// it.
     standing: Mutex<MarkRow>,
     mark: Mutex<Mark>,
     queue: Mutex<Queue<E>>,
@@ -118,8 +120,15 @@ impl<E: LogEntry> Writer<E> {
         health: &StoreHealth,
     ) -> Result<Arc<Self>, StoreError> {
         let (mark, standing) = marked;
-        let queue =
-            Queue { tail, syncs: 0, waiting: Vec::new(), number: 0, closing: false, sleeping: false, broken: false };
+        let queue = Queue {
+            tail,
+            syncs: 0,
+            waiting: Vec::new(),
+            number: 0,
+            closing: false,
+            sleeping: false,
+            broken: false,
+        };
         let shared = Arc::new(Shared {
             kv,
             dir: dir.into(),
@@ -129,20 +138,24 @@ impl<E: LogEntry> Writer<E> {
             queue: Mutex::new(queue),
             wake: Condvar::new(),
         });
-        let thread = match flush {
-            FlushBy::Caller => None,
-            FlushBy::Thread => {
-                let shared = shared.clone();
-                let spawned = std::thread::Builder::new().name("log-writer".into()).spawn(move || {
-                    // Everything that is committed waits for this thread of a majority.
-                    raise_priority();
-                    if let Err(error) = shared.run() {
-                        shared.end(&error);
-                    }
-                });
-                Some(spawned.map_err(|error| StoreError::file("starting the log's thread", dir, &error))?)
-            }
-        };
+        let thread =
+            match flush {
+                FlushBy::Caller => None,
+                FlushBy::Thread => {
+                    let shared = shared.clone();
+                    let spawned =
+                        std::thread::Builder::new().name("log-writer".into()).spawn(move || {
+                            // Everything that is committed waits for this thread of a majority.
+                            raise_priority();
+                            if let Err(error) = shared.run() {
+                                shared.end(&error);
+                            }
+                        });
+                    Some(spawned.map_err(|error| {
+                        StoreError::file("starting the log's thread", dir, &error)
+                    })?)
+                }
+            };
         Ok(Arc::new(Self { shared, thread }))
     }
 
@@ -159,7 +172,13 @@ impl<E: LogEntry> Writer<E> {
     }
 
     /// Queues `op`. The caller has put its effect into the tail under the same lock.
-    pub(super) fn queue(&self, mut queue: MutexGuard<'_, Queue<E>>, op: Op, synced: bool, done: Option<Done>) {
+    pub(super) fn queue(
+        &self,
+        mut queue: MutexGuard<'_, Queue<E>>,
+        op: Op,
+        synced: bool,
+        done: Option<Done>,
+    ) {
         if queue.broken || self.shared.health.is_lost() {
             drop(queue);
             return done.into_iter().for_each(|done| done(Err(StoreError::Broken.into())));
@@ -170,7 +189,8 @@ impl<E: LogEntry> Writer<E> {
         let is_work = queued.is_work();
         queue.waiting.push(queued);
         if self.thread.is_some() {
-            // What no caller waits for goes with the next group; a thread that is at work looks again by itself.
+            // What no caller waits for goes with the next group; a thread that is at work looks
+            // again by itself.
             let wakes = is_work && std::mem::take(&mut queue.sleeping);
             drop(queue);
             if wakes {
@@ -180,7 +200,8 @@ impl<E: LogEntry> Writer<E> {
         }
         let group = std::mem::take(&mut queue.waiting);
         drop(queue);
-        // A failure reaches the caller through its callback; without one (the committed position) there is nothing to lose.
+        // A failure reaches the caller through its callback; without one (the committed position)
+        // there is nothing to lose.
         let _ = self.shared.write(group).and_then(|()| self.shared.with_mark(Mark::sync));
     }
 }
@@ -190,7 +211,8 @@ impl<E: LogEntry> Drop for Writer<E> {
         let Some(thread) = self.thread.take() else { return };
         self.lock().closing = true;
         self.shared.wake.notify_one();
-        // The last handle may die inside a callback, on the thread itself, which then ends on its own.
+        // The last handle may die inside a callback, on the thread itself, which then ends on its
+        // own.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
             tracing::error!("the log's thread ended by a panic");
         }
@@ -198,7 +220,8 @@ impl<E: LogEntry> Drop for Writer<E> {
 }
 
 impl<E: LogEntry> Shared<E> {
-    /// The thread: takes everything that waits as one group, until the log is closed and nothing waits.
+    /// The thread: takes everything that waits as one group, until the log is closed and nothing
+    /// waits.
     fn run(&self) -> Result<(), StoreError> {
         let is_idle = |queue: &mut Queue<E>| {
             queue.sleeping = !queue.has_work() && !queue.closing;
@@ -223,21 +246,25 @@ impl<E: LogEntry> Shared<E> {
         }
     }
 
-    /// The end of the thread after a failed write. All waiting and later callers get the error, so that the Raft core stops and the
-    /// process ends in its ordinary way, with its message and exit code. Only a process that goes on without a log is killed
-    /// here, and says why first. `exit` is no choice: it runs the engine's destructors while other threads use it.
+    /// The end of the thread after a failed write. All waiting and later callers get the error, so
+    /// that the Raft core stops and the process ends in its ordinary way, with its message and exit
+    /// code. Only a process that goes on without a log is killed here, and says why first. `exit`
+    /// is no choice: it runs the engine's destructors while other threads use it.
     fn end(&self, error: &StoreError) {
         let mut queue = self.queue.lock();
         let left = std::mem::take(&mut queue.waiting);
         drop(queue);
-        left.into_iter().filter_map(|queued| queued.done).for_each(|done| done(Err(StoreError::Broken.into())));
+        left.into_iter()
+            .filter_map(|queued| queued.done)
+            .for_each(|done| done(Err(StoreError::Broken.into())));
 
         let mut queue = self.queue.lock();
         self.wake.wait_while_for(&mut queue, |queue| !queue.closing, LAST_WAIT);
         if !queue.closing {
             let dir = self.dir.display();
             eprintln!(
-                "the log in {dir} has failed and the process did not end within {LAST_WAIT:?}, aborting: {error}"
+                "the log in {dir} has failed and the process did not end within {LAST_WAIT:?}, \
+                 aborting: {error}"
             );
             std::process::abort();
         }
@@ -257,7 +284,9 @@ impl<E: LogEntry> Shared<E> {
             Ok(unmarked) => unmarked,
             Err(error) => {
                 let text = self.fail(&error);
-                callbacks.into_iter().for_each(|done| done(Err(std::io::Error::other(text.clone()))));
+                callbacks
+                    .into_iter()
+                    .for_each(|done| done(Err(std::io::Error::other(text.clone()))));
                 return Err(error);
             }
         };
@@ -275,7 +304,10 @@ impl<E: LogEntry> Shared<E> {
     }
 
     /// Writes or syncs the mark. If that fails the log stops as well: the same disk holds both.
-    fn with_mark(&self, change: impl FnOnce(&mut Mark) -> Result<(), StoreError>) -> Result<(), StoreError> {
+    fn with_mark(
+        &self,
+        change: impl FnOnce(&mut Mark) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         let changed = change(&mut self.mark.lock());
         changed.inspect_err(|error| {
             self.fail(error);
@@ -289,10 +321,12 @@ impl<E: LogEntry> Shared<E> {
         error.to_string()
     }
 
-    /// Writes one group and, if any of it asks for that, waits for the disk. Returns what is still to be marked.
+    /// Writes one group and, if any of it asks for that, waits for the disk. Returns what is still
+    /// to be marked.
     fn put_down(&self, ops: Vec<Op>, synced: bool) -> Result<Option<MarkRow>, StoreError> {
         let mut standing = self.standing.lock();
-        let early = (synced && planted::is(Planted::AcknowledgeBeforeFsync)).then(|| standing.clone());
+        let early =
+            (synced && planted::is(Planted::AcknowledgeBeforeFsync)).then(|| standing.clone());
         if early.is_some() {
             self.kv.sync()?;
         }
@@ -334,7 +368,8 @@ impl<E: LogEntry> Shared<E> {
 enum End {
     /// The standing has it.
     Known,
-    /// It was cut, and the entry of this index, if there is one, is the last: its checksum is to be read.
+    /// It was cut, and the entry of this index, if there is one, is the last: its checksum is to be
+    /// read.
     At(u64),
 }
 
@@ -364,7 +399,8 @@ impl End {
             }
             Op::Vote(vote) => standing.vote = Some(vote.clone()),
             Op::Committed(committed) => {
-                standing.committed = Some(committed.clone()).filter(|row| row.len() <= mark::VALUE_BYTES_MAX);
+                standing.committed =
+                    Some(committed.clone()).filter(|row| row.len() <= mark::VALUE_BYTES_MAX);
             }
             Op::Nothing => {}
         }
@@ -395,7 +431,9 @@ fn add(batch: &mut Batch, op: Op) {
             batch.delete_range(Table::Log, log_key(0), log_key(upto.saturating_add(1)));
         }
         Op::Vote(vote) => batch.put(Table::LogMeta, meta_key(VOTE), frame::seal(&vote)),
-        Op::Committed(committed) => batch.put(Table::LogMeta, meta_key(COMMITTED), frame::seal(&committed)),
+        Op::Committed(committed) => {
+            batch.put(Table::LogMeta, meta_key(COMMITTED), frame::seal(&committed))
+        }
         Op::Nothing => {}
     }
 }

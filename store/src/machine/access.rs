@@ -1,13 +1,15 @@
 //! Who may do what, and the tokens that say so.
 //!
-//! **Invariants.** A command's permission is checked again here, against the grant that the truth holds at its position in the log. A
-//! token revoked in an earlier entry has no effect, even if the master that took the command allowed it, and every replica refuses
-//! alike. Without a grant nothing is allowed. Only admins change anything other than jobs.
+//! **Invariants.** A command's permission is checked again here, against the grant that the truth
+//! holds at its position in the log. A token revoked in an earlier entry has no effect, even if the
+//! master that took the command allowed it, and every replica refuses alike. Without a grant
+//! nothing is allowed. Only admins change anything other than jobs.
 //!
-//! **It refuses** to trust the sender that a command names (a job's user): only the proposal's actor counts.
+//! **It refuses** to trust the sender that a command names (a job's user): only the proposal's
+//! actor counts.
 
 use super::{Stop, Tx, batch};
-use crate::command::{AccessCommand, Command, JobCommand, CommandError, Reply};
+use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::access::{self, AccessRow};
@@ -24,7 +26,8 @@ use std::time::Duration;
 /// Most tokens at a time: all of them stand in memory.
 const TOKENS_MAX: usize = 1024;
 
-/// Longest life of a token, in milliseconds: a year and a day. Tokens that never expire get forgotten.
+/// Longest life of a token, in milliseconds: a year and a day. Tokens that never expire get
+/// forgotten.
 pub(crate) const TTL_MS_MAX: u64 = 366 * 24 * 3600 * 1000;
 
 /// Longest time that a session of the page is remembered for after its operator signed out of it.
@@ -33,11 +36,16 @@ const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Shortest life of a token, in milliseconds: logical time is a second off at worst.
 const TTL_MS_MIN: u64 = 1000;
 
-pub(super) fn apply(tx: &mut Tx<'_>, command: &AccessCommand, actor: Option<&Actor>) -> Result<Reply, Stop> {
+pub(super) fn apply(
+    tx: &mut Tx<'_>,
+    command: &AccessCommand,
+    actor: Option<&Actor>,
+) -> Result<Reply, Stop> {
     match command {
         AccessCommand::Create { id, public_key, name, grant, ttl_ms } => {
             let expires = create(tx, *id, name, grant, *ttl_ms)?;
-            let created_by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
+            let created_by =
+                actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
             let row = AccessRow {
                 public_key: *public_key,
                 name: name.clone(),
@@ -54,13 +62,18 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &AccessCommand, actor: Option<&Act
         AccessCommand::Revoke { id } => {
             if !tx.index.access.contains_key(id) {
                 return Err(CommandError::NotFound(format!(
-                    "there is no token {id}: it has ended, or was revoked; `saltern token list` shows those there are"
+                    "there is no token {id}: it has ended, or was revoked; \
+                     `saltern token list` shows those there are"
                 ))
                 .into());
             }
             forget(tx, *id);
             let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
-            let opened = tx.index.open.iter().filter(|(_, open)| open.token == Some(*id) && !open.is_killed());
+            let opened = tx
+                .index
+                .open
+                .iter()
+                .filter(|(_, open)| open.token == Some(*id) && !open.is_killed());
             let opened: Vec<JobId> = opened.map(|(jid, _)| *jid).collect();
             opened.into_iter().for_each(|jid| batch::revoke(tx, jid, &by));
             Ok(Reply::Done)
@@ -76,8 +89,15 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &AccessCommand, actor: Option<&Act
 }
 
 /// Checks a token that is to be made; gives its end.
-fn create(tx: &Tx<'_>, id: TokenId, name: &str, grant: &Grant, ttl_ms: u64) -> Result<LogicalTime, CommandError> {
-    let invalid = |error: saltern_wire::access::AccessError| CommandError::Invalid(error.to_string());
+fn create(
+    tx: &Tx<'_>,
+    id: TokenId,
+    name: &str,
+    grant: &Grant,
+    ttl_ms: u64,
+) -> Result<LogicalTime, CommandError> {
+    let invalid =
+        |error: saltern_wire::access::AccessError| CommandError::Invalid(error.to_string());
     check_name(name).map_err(invalid)?;
     grant.check().map_err(invalid)?;
     if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
@@ -85,13 +105,18 @@ fn create(tx: &Tx<'_>, id: TokenId, name: &str, grant: &Grant, ttl_ms: u64) -> R
             "a token for {ttl_ms} ms: it needs {TTL_MS_MIN} to {TTL_MS_MAX} (366 days)"
         )));
     }
-    if let Some((held, _)) = tx.index.access.iter().find(|(held, row)| **held == id || row.name == name) {
+    if let Some((held, _)) =
+        tx.index.access.iter().find(|(held, row)| **held == id || row.name == name)
+    {
         return Err(CommandError::Conflict(format!(
-            "the token {held} has the name {name:?} or this id already: take another name, or revoke that one first"
+            "the token {held} has the name {name:?} or this id already: take another name, \
+             or revoke that one first"
         )));
     }
     if tx.index.access.len() >= TOKENS_MAX {
-        return Err(CommandError::Limit(format!("there are {TOKENS_MAX} tokens: revoke some that are unused")));
+        return Err(CommandError::Limit(format!(
+            "there are {TOKENS_MAX} tokens: revoke some that are unused"
+        )));
     }
     Ok(tx.time.plus(Duration::from_millis(ttl_ms)))
 }
@@ -114,8 +139,9 @@ pub(super) fn drop_all(tx: &mut Tx<'_>) {
     all.into_iter().for_each(|id| forget(tx, id));
 }
 
-/// Whether `actor` may have `command` carried out at `time`. Every function that a job runs is checked; an actor that may run a job
-/// may end it. The outer error is this machine's, the inner one the truth's.
+/// Whether `actor` may have `command` carried out at `time`. Every function that a job runs is
+/// checked; an actor that may run a job may end it. The outer error is this machine's, the inner
+/// one the truth's.
 pub(crate) fn permit(
     read: &impl Read,
     index: &Index,
@@ -128,13 +154,22 @@ pub(crate) fn permit(
         Err(refused) => return Ok(Err(refused)),
     };
     let may_run = |job: &Job, ordinals: &RoaringBitmap| {
-        let names =
-            || ordinals.iter().map(|ordinal| index.names.get(&Ordinal(ordinal))).chain(job.unmatched.iter().map(Some));
-        [job.invocation()].iter().chain(&job.nested).try_for_each(|call| granted.may_run(&actor.name, call, names()))
+        let names = || {
+            ordinals
+                .iter()
+                .map(|ordinal| index.names.get(&Ordinal(ordinal)))
+                .chain(job.unmatched.iter().map(Some))
+        };
+        [job.invocation()]
+            .iter()
+            .chain(&job.nested)
+            .try_for_each(|call| granted.may_run(&actor.name, call, names()))
     };
     let admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
-        Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => match job.peek() {
+        Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => match job
+            .peek()
+        {
             // An unreadable job is refused when it is opened.
             Err(_) => admin(),
             Ok(job) => match ends(read, &job)? {
@@ -142,12 +177,16 @@ pub(crate) fn permit(
                 None => may_run(&job, &job.targets),
             },
         },
-        Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => match held(read, *jid)? {
-            Some((job, expected)) => may_run(&job, &expected),
-            // That there is none is for apply to say.
-            None => granted.require(&actor.name, Role::Operator),
-        },
-        Command::Job(JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. })
+        Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => {
+            match held(read, *jid)? {
+                Some((job, expected)) => may_run(&job, &expected),
+                // That there is none is for apply to say.
+                None => granted.require(&actor.name, Role::Operator),
+            }
+        }
+        Command::Job(
+            JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
+        )
         | Command::Tick
         | Command::Key(_)
         | Command::Minion(_)
@@ -159,7 +198,8 @@ pub(crate) fn permit(
         | Command::Pillar(_)
         | Command::Access(_) => admin(),
         Command::Files(command) => super::files::permit(&granted, &actor.name, command),
-        // The master reports what an actor did or tried: that is recorded whatever the actor's role.
+        // The master reports what an actor did or tried: that is recorded whatever the actor's
+        // role.
         Command::Audit(_) => Ok(()),
     };
     Ok(verdict.map_err(|denied: Denied| CommandError::Denied(denied.to_string())))
@@ -176,7 +216,12 @@ fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, Com
             actor.name
         ))
     };
-    index.access.get(&id).filter(|row| time < row.expires).map(|row| row.grant.clone()).ok_or_else(ended)
+    index
+        .access
+        .get(&id)
+        .filter(|row| time < row.expires)
+        .map(|row| row.grant.clone())
+        .ok_or_else(ended)
 }
 
 /// The job that `job` ends on its minions, if it does that and the truth holds that one.

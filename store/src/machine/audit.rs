@@ -1,14 +1,16 @@
-//! Notes who did what: every command that an actor asked for, with what became of it, and what masters did without a command.
+//! Notes who did what: every command that an actor asked for, with what became of it, and what
+//! masters did without a command.
 //!
-//! **Invariants.** A command of an actor leaves exactly one entry, in the log entry that carries it, also when it was refused;
-//! a repeated one leaves none. Entries are numbered without a gap and bound to each other ([`saltern_wire::audit`]). Each is kept
-//! for `audit_keep_seconds`, however much is written after it, and not much longer.
+//! **Invariants.** A command of an actor leaves exactly one entry, in the log entry that carries
+//! it, also when it was refused; a repeated one leaves none. Entries are numbered without a gap and
+//! bound to each other ([`saltern_wire::audit`]). Each is kept for `audit_keep_seconds`, however
+//! much is written after it, and not much longer.
 
 use super::tick::before;
 use super::{Stop, Tx};
 use crate::command::{
-    AccessCommand, Applied, AuditCommand, Command, JobCommand, KeyCommand, MasterCommand, Proposal, Reply,
-    SecretCommand, SettingsCommand,
+    AccessCommand, Applied, AuditCommand, Command, JobCommand, KeyCommand, MasterCommand, Proposal,
+    Reply, SecretCommand, SettingsCommand,
 };
 use crate::error::StoreError;
 use crate::index::Index;
@@ -28,7 +30,11 @@ const FORGOTTEN_MAX: u64 = 512;
 const KEYS_NAMED_MAX: usize = 3;
 
 /// Notes what became of a proposal, unless it is a master's routine.
-pub(super) fn note(tx: &mut Tx<'_>, proposal: &Proposal, applied: &Applied) -> Result<(), StoreError> {
+pub(super) fn note(
+    tx: &mut Tx<'_>,
+    proposal: &Proposal,
+    applied: &Applied,
+) -> Result<(), StoreError> {
     let actor = match &proposal.actor {
         Some(actor) => actor,
         None if is_routine(&proposal.command) => return Ok(()),
@@ -36,21 +42,25 @@ pub(super) fn note(tx: &mut Tx<'_>, proposal: &Proposal, applied: &Applied) -> R
     };
     let (action, target) = describe(tx.index, &proposal.command);
     let outcome = match (&proposal.command, applied) {
-        (Command::Audit(AuditCommand::Note { outcome: Some(outcome), .. }), Ok(_)) => words(outcome),
+        (Command::Audit(AuditCommand::Note { outcome: Some(outcome), .. }), Ok(_)) => {
+            words(outcome)
+        }
         (_, Ok(_)) => DONE.into(),
         (_, Err(refused)) => words(&refused.to_string()),
     };
     append(tx, actor, words(&action), words(&target), outcome)
 }
 
-/// Whether masters propose `command` by themselves, and it gives no right and starts no job. Every other command is noted even
-/// without an actor: a hostile master would leave the actor out.
+/// Whether masters propose `command` by themselves, and it gives no right and starts no job. Every
+/// other command is noted even without an actor: a hostile master would leave the actor out.
 fn is_routine(command: &Command) -> bool {
     match command {
         Command::Tick
         | Command::Key(KeyCommand::Submit { .. })
         | Command::Minion(_)
-        | Command::Job(JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. })
+        | Command::Job(
+            JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
+        )
         | Command::Mine(_)
         | Command::Level { .. }
         | Command::Access(AccessCommand::SignOut { .. })
@@ -61,7 +71,11 @@ fn is_routine(command: &Command) -> bool {
         Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
         Command::Files(_) => false,
         Command::Pillar(_) => false,
-        Command::Key(_) | Command::Job(_) | Command::Master(_) | Command::Secret(_) | Command::Access(_) => false,
+        Command::Key(_)
+        | Command::Job(_)
+        | Command::Master(_)
+        | Command::Secret(_)
+        | Command::Access(_) => false,
     }
 }
 
@@ -70,10 +84,18 @@ pub(super) fn apply(_: &AuditCommand) -> Result<Reply, Stop> {
     Ok(Reply::Done)
 }
 
-fn append(tx: &mut Tx<'_>, actor: &Actor, action: String, target: String, outcome: String) -> Result<(), StoreError> {
+fn append(
+    tx: &mut Tx<'_>,
+    actor: &Actor,
+    action: String,
+    target: String,
+    outcome: String,
+) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
     // The role that the truth knows; what the command says of itself counts where a master vouches.
-    let role = actor.token.map_or(actor.role, |id| tx.index.access.get(&id).map_or(Role::Viewer, |row| row.grant.role));
+    let role = actor.token.map_or(actor.role, |id| {
+        tx.index.access.get(&id).map_or(Role::Viewer, |row| row.grant.role)
+    });
     let entry = AuditEntry {
         number: head.last + 1,
         revision: saltern_wire::LogIndex(tx.entry),
@@ -96,12 +118,16 @@ fn append(tx: &mut Tx<'_>, actor: &Actor, action: String, target: String, outcom
 /// Forgets what is older than it has to be. Used by ticks.
 pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
-    let Some(end) = before(tx.time, Duration::from_secs(tx.index.settings.audit_keep_seconds)) else { return Ok(()) };
+    let Some(end) = before(tx.time, Duration::from_secs(tx.index.settings.audit_keep_seconds))
+    else {
+        return Ok(());
+    };
     let first = head.first;
     while head.first <= head.last && head.first - first < FORGOTTEN_MAX {
         let entry = audit::get(&tx.over, head.first)?;
-        let entry =
-            entry.ok_or_else(|| StoreError::corrupt("the audit log", format!("entry {} is missing", head.first)))?;
+        let entry = entry.ok_or_else(|| {
+            StoreError::corrupt("the audit log", format!("entry {} is missing", head.first))
+        })?;
         if entry.time >= end {
             break;
         }
@@ -130,43 +156,65 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Key(KeyCommand::Reject { keys, .. }) => ("key.reject", keys_of(keys)),
         Command::Key(KeyCommand::Delete { keys, .. }) => ("key.delete", keys_of(keys)),
         Command::Minion(_) => ("minion.facts", String::new()),
-        Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => ("job.start", job_of(job)),
-        Command::Job(JobCommand::Pause { jid, paused: true, .. }) => ("job.pause", jid.to_string()),
-        Command::Job(JobCommand::Pause { jid, paused: false, .. }) => ("job.resume", jid.to_string()),
-        Command::Job(JobCommand::End { jid, .. }) => ("job.kill", jid.to_string()),
-        Command::Job(JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. }) => {
-            ("job.record", String::new())
+        Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => {
+            ("job.start", job_of(job))
         }
+        Command::Job(JobCommand::Pause { jid, paused: true, .. }) => ("job.pause", jid.to_string()),
+        Command::Job(JobCommand::Pause { jid, paused: false, .. }) => {
+            ("job.resume", jid.to_string())
+        }
+        Command::Job(JobCommand::End { jid, .. }) => ("job.kill", jid.to_string()),
+        Command::Job(
+            JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
+        ) => ("job.record", String::new()),
         Command::Pillar(command) => super::pillar::describe(command),
         Command::Mine(_) => ("mine.report", String::new()),
-        Command::Master(MasterCommand::Bootstrap { cluster, .. }) => ("cluster.found", cluster.to_string()),
+        Command::Master(MasterCommand::Bootstrap { cluster, .. }) => {
+            ("cluster.found", cluster.to_string())
+        }
         Command::Master(MasterCommand::Token { uses, ttl_ms, .. }) => {
             ("cluster.join-token", format!("{uses} uses, {} s", ttl_ms / 1000))
         }
         Command::Master(MasterCommand::Join { name, .. }) => ("cluster.join", name.clone()),
-        Command::Master(MasterCommand::Plan { master_list }) => ("cluster.members", members_of(master_list)),
+        Command::Master(MasterCommand::Plan { master_list }) => {
+            ("cluster.members", members_of(master_list))
+        }
         Command::Master(MasterCommand::MasterList { master_list }) => (
             "cluster.directory",
-            master_list.peek().map_or_else(|_| "a master list that cannot be read".into(), |next| members_of(&next)),
+            master_list.peek().map_or_else(
+                |_| "a master list that cannot be read".into(),
+                |next| members_of(&next),
+            ),
         ),
         Command::Master(MasterCommand::Rejoin { name, .. }) => ("cluster.rejoin", name.clone()),
-        Command::Master(MasterCommand::ForceNewCluster { cluster, .. }) => ("cluster.refound", cluster.to_string()),
-        Command::Settings(SettingsCommand::Set { name, value }) => ("config.set", format!("{name} = {value}")),
+        Command::Master(MasterCommand::ForceNewCluster { cluster, .. }) => {
+            ("cluster.refound", cluster.to_string())
+        }
+        Command::Settings(SettingsCommand::Set { name, value }) => {
+            ("config.set", format!("{name} = {value}"))
+        }
         Command::Level { level } => ("level.raise", level.to_string()),
-        Command::Secret(SecretCommand::Want { epoch }) => ("secret.rotate", format!("the one after {epoch}")),
+        Command::Secret(SecretCommand::Want { epoch }) => {
+            ("secret.rotate", format!("the one after {epoch}"))
+        }
         Command::Secret(SecretCommand::Draw(drawn)) => {
             ("secret.draw", format!("{}, signed by master {}", drawn.epoch, drawn.drawer))
         }
         Command::Secret(SecretCommand::Accuse(accusation)) => (
             "ca.wrong-part",
-            format!("dealt by master {}, reported by master {}", accusation.dealer, accusation.witness),
+            format!(
+                "dealt by master {}, reported by master {}",
+                accusation.dealer, accusation.witness
+            ),
         ),
         Command::Secret(SecretCommand::Rotate { epoch, .. }) => ("secret.put", epoch.to_string()),
         Command::Secret(SecretCommand::Share { holders, .. }) => {
             let holders: Vec<String> = holders.iter().map(ToString::to_string).collect();
             ("ca.share", format!("among the masters {}", holders.join(", ")))
         }
-        Command::Secret(SecretCommand::Shared { holders }) => ("ca.shared", format!("sharing {}", holders.number)),
+        Command::Secret(SecretCommand::Shared { holders }) => {
+            ("ca.shared", format!("sharing {}", holders.number))
+        }
         Command::Access(AccessCommand::Create { id, name, grant, .. }) => {
             ("token.create", format!("{name} ({id}), {}{}", grant.role, limits(grant)))
         }
@@ -177,7 +225,9 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         },
         Command::Access(AccessCommand::SignOut { .. }) => ("page.sign-out", String::new()),
         Command::Files(command) => super::files::describe(index, command),
-        Command::Audit(AuditCommand::Note { action, target, .. }) => return (action.clone(), target.clone()),
+        Command::Audit(AuditCommand::Note { action, target, .. }) => {
+            return (action.clone(), target.clone());
+        }
     };
     (action.to_owned(), target)
 }
@@ -195,7 +245,8 @@ fn limits(grant: &saltern_wire::access::Grant) -> String {
 }
 
 fn keys_of(keys: &[(MinionId, Fingerprint)]) -> String {
-    let name = |(minion, key): &(MinionId, Fingerprint)| format!("{minion} ({:.16})", key.to_string());
+    let name =
+        |(minion, key): &(MinionId, Fingerprint)| format!("{minion} ({:.16})", key.to_string());
     let named: Vec<String> = keys.iter().take(KEYS_NAMED_MAX).map(name).collect();
     match keys.len() {
         0 => "no key".into(),

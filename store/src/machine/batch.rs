@@ -1,4 +1,5 @@
-//! Batch jobs (Salt's batches): whose turn it is, when a place is free again, and what pauses and ends a job.
+//! Batch jobs (Salt's batches): whose turn it is, when a place is free again, and what pauses and
+//! ends a job.
 //!
 //! ```text
 //!   OpenBatch ─▶ fill ─▶ Released: up to `width` minions may be offered it
@@ -9,37 +10,42 @@
 //!   a failure with failhard · End ─▶ held minions are skipped · killed
 //! ```
 //!
-//! **Invariants.** Never more than `width` minions are waiting, accepted or cooling down. A minion starts only after its acceptance
-//! is applied here (P17), so the slot of a waiting minion can safely expire. A minion that has accepted keeps its slot until it
-//! answers, however long it is offline, because it may be running. If it loses its key or its journal, the batch pauses. While the
-//! log stands still, turns stand still with it: no minion could claim its slot meanwhile. The lowest numbers come first. Work per command is
-//! bounded: what is left goes on with the next tick.
+//! **Invariants.** Never more than `width` minions are waiting, accepted or cooling down. A minion
+//! starts only after its acceptance is applied here (P17), so the slot of a waiting minion can
+//! safely expire. A minion that has accepted keeps its slot until it answers, however long it is
+//! offline, because it may be running. If it loses its key or its journal, the batch pauses. While
+//! the log stands still, turns stand still with it: no minion could claim its slot meanwhile. The
+//! lowest numbers come first. Work per command is bounded: what is left goes on with the next tick.
 //!
-//! **It refuses** to pause a job that went to all its minions at once: there is nothing to hold back.
+//! **It refuses** to pause a job that went to all its minions at once: there is nothing to hold
+//! back.
 
 use super::job::{self, Involvement};
 use super::{Stop, Tx};
-use crate::command::{Effect, CommandError, Reply};
+use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::OpenJob;
 use crate::table::job::{self as table, ProgressRow};
 use crate::table::overlay::Overlay;
 use crate::table::timeline::{self, Due};
 use roaring::RoaringBitmap;
+use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus, WAIT_MS_MAX, WHOLE_MS};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::batch::{EndReason, BatchPolicy, JobStatus, WAIT_MS_MAX, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
-/// Minions whose turn comes, or that are settled without one, by one command: each costs two rows and a part of an effect.
+/// Minions whose turn comes, or that are settled without one, by one command: each costs two rows
+/// and a part of an effect.
 const STEP_MAX: usize = 4096;
 
-/// A log without an entry for so long stood still: while a job is open, the leader proposes a tick every second.
+/// A log without an entry for so long stood still: while a job is open, the leader proposes a tick
+/// every second.
 const STOOD_STILL: Duration = Duration::from_secs(5);
 
-/// Time passed from `before` to that of the present command. Without a leader or a quorum meanwhile, minions could not claim
-/// their slots, so every current turn starts again in full. Writes one row per place on offer, once after an outage.
+/// Time passed from `before` to that of the present command. Without a leader or a quorum
+/// meanwhile, minions could not claim their slots, so every current turn starts again in full.
+/// Writes one row per place on offer, once after an outage.
 pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
     let time = tx.time;
     if time.since(before) < STOOD_STILL {
@@ -66,16 +72,21 @@ pub(super) fn check(policy: &BatchPolicy) -> Result<(), CommandError> {
     }
     if policy.wait_ms > WAIT_MS_MAX {
         let wait = policy.wait_ms;
-        return Err(CommandError::Invalid(format!("a rest of {wait} ms is too long, the limit is {WAIT_MS_MAX} (a day)")));
+        return Err(CommandError::Invalid(format!(
+            "a rest of {wait} ms is too long, the limit is {WAIT_MS_MAX} (a day)"
+        )));
     }
     if policy.slot_timeout_ms == 0 || policy.slot_timeout_ms > WHOLE_MS {
         let turn = policy.slot_timeout_ms;
-        return Err(CommandError::Invalid(format!("a turn of {turn} ms: it must have 1 to {WHOLE_MS} (7 days)")));
+        return Err(CommandError::Invalid(format!(
+            "a turn of {turn} ms: it must have 1 to {WHOLE_MS} (7 days)"
+        )));
     }
     Ok(())
 }
 
-/// Takes the next steps of an open job: lets turns come where places are free, or settles those whose turn never comes.
+/// Takes the next steps of an open job: lets turns come where places are free, or settles those
+/// whose turn never comes.
 pub(super) fn go_on(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get(&jid) else { return Ok(()) };
     match open.stand.end_reason {
@@ -93,7 +104,9 @@ fn fill(tx: &mut Tx<'_>, jid: JobId) {
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
     let expires = open.expires;
     let running = open.running();
-    let Some(batch) = open.batch.as_mut().filter(|_| !open.stand.paused && time < expires) else { return };
+    let Some(batch) = open.batch.as_mut().filter(|_| !open.stand.paused && time < expires) else {
+        return;
+    };
     let free = batch.width.saturating_sub(running + batch.rests.len() as u64);
     let free = cast::saturating::<usize>(free);
     let whom: RoaringBitmap = open.held.iter().take(free.min(STEP_MAX)).collect();
@@ -145,12 +158,21 @@ pub(super) fn end_turn(over: &mut Overlay, open: &mut OpenJob, jid: JobId, ordin
     }
 }
 
-/// Takes a minion that is being settled out of whatever it stands in. The place that it had rests before it is free.
-pub(super) fn leave(over: &mut Overlay, open: &mut OpenJob, jid: JobId, ordinal: Ordinal, time: LogicalTime) {
+/// Takes a minion that is being settled out of whatever it stands in. The place that it had rests
+/// before it is free.
+pub(super) fn leave(
+    over: &mut Overlay,
+    open: &mut OpenJob,
+    jid: JobId,
+    ordinal: Ordinal,
+    time: LogicalTime,
+) {
     let had_place = open.waiting.remove(ordinal.0) | open.accepted.remove(ordinal.0);
     open.held.remove(ordinal.0);
     end_turn(over, open, jid, ordinal);
-    let Some(batch) = open.batch.as_mut().filter(|_| had_place && !open.held.is_empty()) else { return };
+    let Some(batch) = open.batch.as_mut().filter(|_| had_place && !open.held.is_empty()) else {
+        return;
+    };
     if batch.policy.wait_ms > 0 && open.stand.end_reason.is_none() {
         let until = time.plus(Duration::from_millis(batch.policy.wait_ms));
         batch.rests.insert(ordinal.0, until);
@@ -183,12 +205,13 @@ pub(super) fn note_failure(tx: &mut Tx<'_>, jid: JobId) {
 
 /// Pauses a batch that is about to lose a minion with a confirmed slot.
 ///
-/// That minion may still be running the job and will never say so. Only an operator can find out, so the slot is not given to
-/// another minion before the operator resumes the batch.
+/// That minion may still be running the job and will never say so. Only an operator can find out,
+/// so the slot is not given to another minion before the operator resumes the batch.
 pub(super) fn pause_if_running(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) {
     let Some(open) = tx.index.open.get(&jid) else { return };
 
-    let gives_out_slots = !open.held.is_empty() && !open.stand.paused && open.stand.end_reason.is_none();
+    let gives_out_slots =
+        !open.held.is_empty() && !open.stand.paused && open.stand.end_reason.is_none();
     if gives_out_slots && open.has_confirmed_slot(ordinal) {
         let stand = JobStatus { paused: true, ..open.stand };
         put_stand(tx, jid, stand, None);
@@ -206,12 +229,16 @@ pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Resu
     let open = held(tx, jid)?;
     if open.batch.is_none() {
         return Err(CommandError::Conflict(format!(
-            "the job {jid} went to all of its minions at once, so there is nothing to hold back; `saltern job kill {jid}` ends it"
+            "the job {jid} went to all of its minions at once, so there is nothing to hold back; \
+             `saltern job kill {jid}` ends it"
         ))
         .into());
     }
     if open.stand.end_reason.is_some() {
-        return Err(CommandError::Conflict(format!("the job {jid} goes to no further minion: it was ended")).into());
+        return Err(CommandError::Conflict(format!(
+            "the job {jid} goes to no further minion: it was ended"
+        ))
+        .into());
     }
     let stand = JobStatus { paused, ..open.stand };
     if stand != open.stand {
@@ -231,8 +258,8 @@ pub(super) fn end(tx: &mut Tx<'_>, jid: JobId, by: &str) -> Result<Reply, Stop> 
     Ok(Reply::Done)
 }
 
-/// Ends an open job whose token was revoked: no minion is offered it from here on, and ticks settle those who were to have it. A token
-/// may have thousands of them.
+/// Ends an open job whose token was revoked: no minion is offered it from here on, and ticks settle
+/// those who were to have it. A token may have thousands of them.
 pub(super) fn revoke(tx: &mut Tx<'_>, jid: JobId, by: &str) {
     let time = tx.time;
     put_stand(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
@@ -252,23 +279,30 @@ pub(super) fn owing(tx: &Tx<'_>, subject: &[u8]) -> Result<usize, StoreError> {
 fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
     if !tx.index.open.contains_key(&jid) {
         return Err(match job::standing(tx, jid, Ordinal(0))? {
-            Involvement::NoJob => {
-                CommandError::NotFound(format!("there is no job {jid}: it was never opened, or its record has been purged"))
-            }
+            Involvement::NoJob => CommandError::NotFound(format!(
+                "there is no job {jid}: it was never opened, or its record has been purged"
+            )),
             Involvement::Untargeted | Involvement::Owing | Involvement::Settled => {
                 CommandError::Conflict(format!("the job {jid} has ended on every minion"))
             }
         }
         .into());
     }
-    tx.index.open.get(&jid).ok_or_else(|| CommandError::NotFound(format!("there is no job {jid}")).into())
+    tx.index
+        .open
+        .get(&jid)
+        .ok_or_else(|| CommandError::NotFound(format!("there is no job {jid}")).into())
 }
 
 /// A minion has not accepted the job within its turn.
 pub(super) fn pass(tx: &mut Tx<'_>, ends: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
     let (jid, ordinal) = table::parse_place(subject)?;
-    let turn =
-        tx.index.open.get(&jid).and_then(|open| open.batch.as_ref()).and_then(|batch| batch.turns.get(&ordinal.0));
+    let turn = tx
+        .index
+        .open
+        .get(&jid)
+        .and_then(|open| open.batch.as_ref())
+        .and_then(|batch| batch.turns.get(&ordinal.0));
     if turn == Some(&ends) {
         job::settle(tx, jid, ordinal, Progress::Expired)?;
         job::close_if_done(tx, jid)?;
@@ -277,9 +311,15 @@ pub(super) fn pass(tx: &mut Tx<'_>, ends: LogicalTime, subject: &[u8]) -> Result
 }
 
 /// A place has rested.
-pub(super) fn rested(tx: &mut Tx<'_>, until: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
+pub(super) fn rested(
+    tx: &mut Tx<'_>,
+    until: LogicalTime,
+    subject: &[u8],
+) -> Result<(), StoreError> {
     let (jid, ordinal) = table::parse_place(subject)?;
-    let Some(batch) = tx.index.open.get_mut(&jid).and_then(|open| open.batch.as_mut()) else { return Ok(()) };
+    let Some(batch) = tx.index.open.get_mut(&jid).and_then(|open| open.batch.as_mut()) else {
+        return Ok(());
+    };
     if batch.rests.get(&ordinal.0) == Some(&until) {
         batch.rests.remove(&ordinal.0);
         go_on(tx, jid)?;

@@ -1,11 +1,12 @@
 //! Which revision of files and pillar each environment has, and which earlier ones stay usable.
 //!
-//! **Invariants.** A revision follows exactly the one that its maker read: of two made from the same one, the second is refused.
-//! Usable are the newest [`REVISIONS_KEPT`] of each environment, and those that open work names. A token adds an environment
-//! only while it leaves at least as many free as it has, and the last ones are for admins (ADR 50).
+//! **Invariants.** A revision follows exactly the one that its maker read: of two made from the
+//! same one, the second is refused. Usable are the newest [`REVISIONS_KEPT`] of each environment,
+//! and those that open work names. A token adds an environment only while it leaves at least as
+//! many free as it has, and the last ones are for admins (ADR 50).
 
 use super::{Stop, Tx};
-use crate::command::{Effect, CommandError, Reply};
+use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::environment::{self, EnvironmentRow};
@@ -13,7 +14,8 @@ use crate::table::master;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::audit::words;
 use saltern_wire::environment::{
-    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, REVISIONS_KEPT, SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source,
+    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, REVISIONS_KEPT, SOURCE_NAME_BYTES_MAX,
+    SOURCES_MAX, Source,
 };
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -23,14 +25,19 @@ use std::collections::BTreeSet;
 /// Environments of each tree that only an admin may add.
 const ENVIRONMENTS_RESERVED: usize = 16;
 
-pub(super) fn apply(tx: &mut Tx<'_>, command: &FilesCommand, actor: Option<&Actor>) -> Result<Reply, Stop> {
+pub(super) fn apply(
+    tx: &mut Tx<'_>,
+    command: &FilesCommand,
+    actor: Option<&Actor>,
+) -> Result<Reply, Stop> {
     match command {
         FilesCommand::Advance { advance, holders, held_until } => {
             let mut row = unmoved(tx.index, advance.tree, &advance.environment, advance.previous)?;
             check_limits(tx.index, advance)?;
             if advance.previous.is_none() {
                 check_share(tx.index, advance, actor)?;
-                row.creator = actor.filter(|actor| actor.role != Role::Admin).map(|actor| actor.name.clone());
+                row.creator =
+                    actor.filter(|actor| actor.role != Role::Admin).map(|actor| actor.name.clone());
             }
             check_holders(tx, advance.commit, holders, *held_until)?;
             let revision = FileRevision {
@@ -58,7 +65,13 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &FilesCommand, actor: Option<&Acto
 /// Drops the revisions that are usable no longer. Also used by ticks, because open work ends.
 pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let kept = |row: &EnvironmentRow| if row.removed { 0 } else { REVISIONS_KEPT };
-    let long: Vec<_> = tx.index.environments.values().filter(|row| row.revisions.len() > kept(row)).cloned().collect();
+    let long: Vec<_> = tx
+        .index
+        .environments
+        .values()
+        .filter(|row| row.revisions.len() > kept(row))
+        .cloned()
+        .collect();
     if long.is_empty() {
         return Ok(());
     }
@@ -66,7 +79,9 @@ pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     for mut row in long {
         let before = row.revisions.len();
         for old in row.revisions.split_off(kept(&row)) {
-            if named.contains(&old.commit) && row.revisions.iter().all(|newer| newer.commit != old.commit) {
+            if named.contains(&old.commit)
+                && row.revisions.iter().all(|newer| newer.commit != old.commit)
+            {
                 row.revisions.push(old);
             }
         }
@@ -84,12 +99,17 @@ fn named_by_open_work(tx: &Tx<'_>) -> Result<BTreeSet<ObjectId>, StoreError> {
 
 /// Refuses work that names a revision which masters may have deleted.
 pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(), CommandError> {
-    for (tree, named) in [(TreeKind::Files, &revisions.files), (TreeKind::Pillar, &revisions.pillar)] {
+    for (tree, named) in
+        [(TreeKind::Files, &revisions.files), (TreeKind::Pillar, &revisions.pillar)]
+    {
         for (name, commit) in named {
             let row = index.environments.get(&(tree, name.clone()));
-            if !row.is_some_and(|row| row.revisions.iter().any(|revision| revision.commit == *commit)) {
+            if !row
+                .is_some_and(|row| row.revisions.iter().any(|revision| revision.commit == *commit))
+            {
                 return Err(CommandError::NotFound(format!(
-                    "the revision {} of {tree}/{name} is no longer usable: start again from the current one",
+                    "the revision {} of {tree}/{name} is no longer usable: \
+                     start again from the current one",
                     commit.short()
                 )));
             }
@@ -104,7 +124,9 @@ pub(super) fn permit(granted: &Grant, who: &str, command: &FilesCommand) -> Resu
         FilesCommand::Advance { advance, .. } => {
             granted.may_push(who, advance.tree, &advance.environment, advance.forced)
         }
-        FilesCommand::Remove { tree, environment, .. } => granted.may_push(who, *tree, environment, true),
+        FilesCommand::Remove { tree, environment, .. } => {
+            granted.may_push(who, *tree, environment, true)
+        }
         FilesCommand::Forget { .. } => granted.require(who, Role::Admin),
     }
 }
@@ -112,10 +134,13 @@ pub(super) fn permit(granted: &Grant, who: &str, command: &FilesCommand) -> Resu
 /// Action and target in the audit log.
 pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, String) {
     match command {
-        FilesCommand::Advance { advance, .. } => {
-            (if advance.forced { "files.force-push" } else { "files.push" }, describe_advance(index, advance))
+        FilesCommand::Advance { advance, .. } => (
+            if advance.forced { "files.force-push" } else { "files.push" },
+            describe_advance(index, advance),
+        ),
+        FilesCommand::Remove { tree, environment, .. } => {
+            ("files.remove", format!("{tree}/{environment}"))
         }
-        FilesCommand::Remove { tree, environment, .. } => ("files.remove", format!("{tree}/{environment}")),
         FilesCommand::Forget { lost } => ("files.forget", format!("{} lost revisions", lost.len())),
     }
 }
@@ -123,14 +148,28 @@ pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, 
 /// Both revisions, and both commits of the source that moved.
 fn describe_advance(index: &Index, advance: &Advance) -> String {
     let row = index.environments.get(&(advance.tree, advance.environment.clone()));
-    let before = row.and_then(|row| row.revisions.iter().find(|revision| Some(revision.version) == advance.previous));
+    let before = row.and_then(|row| {
+        row.revisions.iter().find(|revision| Some(revision.version) == advance.previous)
+    });
     let from = before.map_or_else(|| "none".into(), |before| before.commit.short());
-    let mut text = format!("{}/{}: revision {from} to {}", advance.tree, advance.environment, advance.commit.short());
+    let mut text = format!(
+        "{}/{}: revision {from} to {}",
+        advance.tree,
+        advance.environment,
+        advance.commit.short()
+    );
     let sources = before.map_or(&[][..], |before| &before.sources);
-    if let Some(Source { kind, name, commit: Some(to), .. }) = advance.sources.iter().find(|new| !sources.contains(new))
+    if let Some(Source { kind, name, commit: Some(to), .. }) =
+        advance.sources.iter().find(|new| !sources.contains(new))
     {
-        let from = sources.iter().find(|old| old.kind == *kind && old.name == *name).and_then(|old| old.commit);
-        text += &format!(", commit {} to {to}", from.map_or_else(|| "none".into(), |from| from.to_string()));
+        let from = sources
+            .iter()
+            .find(|old| old.kind == *kind && old.name == *name)
+            .and_then(|old| old.commit);
+        text += &format!(
+            ", commit {} to {to}",
+            from.map_or_else(|| "none".into(), |from| from.to_string())
+        );
     }
     text
 }
@@ -158,33 +197,43 @@ fn unmoved(
         None => "it was removed".to_owned(),
     };
     Err(CommandError::Conflict(format!(
-        "another change of {tree}/{name} came first ({happened}), and yours was not made: look at that one, then push again"
+        "another change of {tree}/{name} came first ({happened}), and yours was not made: \
+         look at that one, then push again"
     )))
 }
 
 fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
     let Advance { tree, environment, sources, .. } = advance;
     let too_long = |source: &Source| {
-        std::iter::once(&source.name).chain(&source.master).any(|name| name.len() > SOURCE_NAME_BYTES_MAX)
+        std::iter::once(&source.name)
+            .chain(&source.master)
+            .any(|name| name.len() > SOURCE_NAME_BYTES_MAX)
     };
     if !(1..=SOURCES_MAX).contains(&sources.len()) || sources.iter().any(too_long) {
         return Err(CommandError::Invalid(format!(
-            "{tree}/{environment} would have {} sources: give it 1 to {SOURCES_MAX}, with names of at most \
-             {SOURCE_NAME_BYTES_MAX} bytes",
+            "{tree}/{environment} would have {} sources: give it 1 to {SOURCES_MAX}, \
+             with names of at most {SOURCE_NAME_BYTES_MAX} bytes",
             sources.len()
         )));
     }
-    let present = index.environments.values().filter(|row| row.tree == *tree && !row.removed).count();
+    let present =
+        index.environments.values().filter(|row| row.tree == *tree && !row.removed).count();
     if advance.previous.is_none() && present >= ENVIRONMENTS_MAX {
         return Err(CommandError::Conflict(format!(
-            "there are {ENVIRONMENTS_MAX} environments of {tree}, which is the limit: remove one before you add {environment}"
+            "there are {ENVIRONMENTS_MAX} environments of {tree}, which is the limit: \
+             remove one before you add {environment}"
         )));
     }
     Ok(())
 }
 
-/// Refuses a new environment that would take the reserve of admins, or more than half of what a token has found free.
-fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Result<(), CommandError> {
+/// Refuses a new environment that would take the reserve of admins, or more than half of what a
+/// token has found free.
+fn check_share(
+    index: &Index,
+    advance: &Advance,
+    actor: Option<&Actor>,
+) -> Result<(), CommandError> {
     if actor.is_some_and(|actor| actor.role == Role::Admin) {
         return Ok(());
     }
@@ -194,8 +243,8 @@ fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Resul
     let free = (ENVIRONMENTS_MAX - ENVIRONMENTS_RESERVED).saturating_sub(present().count());
     if free == 0 {
         return Err(CommandError::Conflict(format!(
-            "only an admin may add the last {ENVIRONMENTS_RESERVED} of the {ENVIRONMENTS_MAX} environments of {tree}: remove one \
-             before you add {environment}"
+            "only an admin may add the last {ENVIRONMENTS_RESERVED} of the {ENVIRONMENTS_MAX} \
+             environments of {tree}: remove one before you add {environment}"
         )));
     }
 
@@ -204,24 +253,35 @@ fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Resul
     let owned = present().filter(|row| row.creator.as_ref() == Some(name)).count();
     if owned >= free {
         return Err(CommandError::Conflict(format!(
-            "token {name:?} has added {owned} environments of {tree}, which is its share while {free} are free: remove one \
-             before you add {environment}"
+            "token {name:?} has added {owned} environments of {tree}, \
+             which is its share while {free} are free: remove one before you add {environment}"
         )));
     }
     Ok(())
 }
 
-/// A proposal can be late by any time. Meanwhile its holders may have cleaned up, or left the cluster.
-fn check_holders(tx: &Tx<'_>, commit: ObjectId, holders: &[MasterId], held_until: LogicalTime) -> Result<(), Stop> {
+/// A proposal can be late by any time. Meanwhile its holders may have cleaned up, or left the
+/// cluster.
+fn check_holders(
+    tx: &Tx<'_>,
+    commit: ObjectId,
+    holders: &[MasterId],
+    held_until: LogicalTime,
+) -> Result<(), Stop> {
     let refuse = |cause: String| {
-        CommandError::Limit(format!("the revision {} was not made current, because {cause}: push again", commit.short()))
+        CommandError::Limit(format!(
+            "the revision {} was not made current, because {cause}: push again",
+            commit.short()
+        ))
     };
     if tx.time > held_until {
         return Err(refuse("it reached the log too late".into()).into());
     }
     for holder in holders {
         if !master::is_known(&tx.over, *holder)? {
-            return Err(refuse(format!("master {holder}, which had a copy, left the cluster")).into());
+            return Err(
+                refuse(format!("master {holder}, which had a copy, left the cluster")).into()
+            );
         }
     }
     Ok(())

@@ -10,28 +10,30 @@
 //!
 //! Held is where the minions of a batch job begin ([`super::batch`]).
 //!
-//! **Invariant (P5).** A targeted minion is in exactly one of these: its row in the table of progress, or waiting if it has
-//! none (held, in a batch job); `Index::open` mirrors the states in which it owes an answer.
+//! **Invariant (P5).** A targeted minion is in exactly one of these: its row in the table of
+//! progress, or waiting if it has none (held, in a batch job); `Index::open` mirrors the states in
+//! which it owes an answer.
 
-use super::{Stop, Tx, deployment, batch};
-use crate::command::{Effect, CommandError, Reply};
+use super::{Stop, Tx, batch, deployment};
+use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
-use crate::index::{OpenJob, BatchProgress};
+use crate::index::{BatchProgress, OpenJob};
 use crate::shares::Full;
 use crate::table::job::{self, EndRow, JobRow, ProgressRow};
 use crate::table::timeline::{self, Due};
 use crate::table::{master, meta};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
+use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::plan::deployment_scope;
-use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
 
-/// Opens a job for all of its minions, or for so many of them at a time. `token`: under which it is opened.
+/// Opens a job for all of its minions, or for so many of them at a time. `token`: under which it is
+/// opened.
 pub(super) fn open(
     tx: &mut Tx<'_>,
     job: &Signed<Job>,
@@ -44,17 +46,22 @@ pub(super) fn open(
     }
     // Minions wait for their slots only if the signed job tells them to.
     if intent.batched != batch_policy.is_some() {
-        let message = format!("the job {} must be marked as batched exactly if it is opened in a batch", intent.jid);
+        let message = format!(
+            "the job {} must be marked as batched exactly if it is opened in a batch",
+            intent.jid
+        );
         return Err(CommandError::Invalid(message).into());
     }
     let scope = deployment_scope(&intent.invocation());
     if scope.is_some() && batch_policy.is_some() {
-        let message = "a deployment takes no batch, whose places absent minions would keep: apply a plan in batches";
+        let message = "a deployment takes no batch, whose places absent minions would keep: \
+                       apply a plan in batches";
         return Err(CommandError::Invalid(message.into()).into());
     }
     let jid = intent.jid;
     let mut expected = &intent.targets & &tx.index.accepted;
-    // Rows have one form for one set, however a job's came: what masters hold is compared by its bytes.
+    // Rows have one form for one set, however a job's came: what masters hold is compared by its
+    // bytes.
     expected.remove_run_compression();
     if expected.is_empty() {
         return Err(CommandError::NoTargets.into());
@@ -63,15 +70,27 @@ pub(super) fn open(
     tx.index.open_by.check(token.as_ref(), max).map_err(|full| {
         CommandError::Limit(match full {
             Full::All => {
-                format!("{max} jobs are open, which is the setting open_jobs_max; wait for some of them to end")
+                format!(
+                    "{max} jobs are open, which is the setting open_jobs_max; \
+                     wait for some of them to end"
+                )
             }
             Full::Own(own) => format!(
-                "{own} jobs of this token are open, and no more places than that are left for all others (the setting \
-                 open_jobs_max is {max}); wait for some of them to end, or end some"
+                "{own} jobs of this token are open, and no more places than that are left for all \
+                 others (the setting open_jobs_max is {max}); \
+                 wait for some of them to end, or end some"
             ),
         })
     })?;
-    let row = JobRow { job: job.clone(), opened: tx.time, revision: tx.entry, expected, batch_policy, token, scope };
+    let row = JobRow {
+        job: job.clone(),
+        opened: tx.time,
+        revision: tx.entry,
+        expected,
+        batch_policy,
+        token,
+        scope,
+    };
     job::put(&mut tx.over, jid, &row);
     let expires = intent.expires();
     timeline::put(&mut tx.over, Due::Acceptance, expires, &jid.to_bytes());
@@ -81,8 +100,10 @@ pub(super) fn open(
     }
     let minions = names(tx, &row.expected);
     let none = RoaringBitmap::new;
-    let batch = batch_policy.map(|batch_policy| Box::new(BatchProgress::new(batch_policy, row.expected.len())));
-    let (waiting, held) = if row.holds() { (none(), row.expected.clone()) } else { (row.expected.clone(), none()) };
+    let batch = batch_policy
+        .map(|batch_policy| Box::new(BatchProgress::new(batch_policy, row.expected.len())));
+    let (waiting, held) =
+        if row.holds() { (none(), row.expected.clone()) } else { (row.expected.clone(), none()) };
     let open = OpenJob {
         opened: tx.time,
         token,
@@ -110,9 +131,15 @@ pub(super) fn open(
 /// Everything about a job that can be refused without looking at its targets.
 fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
     if job.len() > JOB_BYTES_MAX {
-        return Err(CommandError::Limit(format!("the job has {} bytes, the limit is {JOB_BYTES_MAX}", job.len())).into());
+        return Err(CommandError::Limit(format!(
+            "the job has {} bytes, the limit is {JOB_BYTES_MAX}",
+            job.len()
+        ))
+        .into());
     }
-    let intent = job.peek().map_err(|error| CommandError::Invalid(format!("the job cannot be read: {error}")))?;
+    let intent = job
+        .peek()
+        .map_err(|error| CommandError::Invalid(format!("the job cannot be read: {error}")))?;
     if let Some(ca) = &tx.index.ca
         && ca.cluster != intent.cluster
     {
@@ -126,7 +153,8 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
     let is_bootstrapped = tx.index.ca.is_some();
     if is_bootstrapped && !master::is_known(&tx.over, intent.master)? {
         return Err(CommandError::Limit(format!(
-            "the master {}, which took the job {}, is not one of the cluster (any more): ask another one",
+            "the master {}, which took the job {}, is not one of the cluster (any more): \
+             ask another one",
             intent.master, intent.jid
         ))
         .into());
@@ -139,7 +167,11 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         .into());
     }
     if tx.index.open.contains_key(&intent.jid) || job::get(&tx.over, intent.jid)?.is_some() {
-        return Err(CommandError::Conflict(format!("there is a job {} already; submit it again", intent.jid)).into());
+        return Err(CommandError::Conflict(format!(
+            "there is a job {} already; submit it again",
+            intent.jid
+        ))
+        .into());
     }
     if let Some(revisions) = &intent.revisions {
         super::files::require_usable(tx.index, revisions)?;
@@ -168,8 +200,13 @@ pub(super) fn accept(tx: &mut Tx<'_>, accepted: &[(JobId, Ordinal)]) -> Result<R
 
 /// The minion will not answer what it owes: its key or its journal is gone.
 pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> {
-    let owed: Vec<JobId> =
-        tx.index.open.iter().filter(|(_, open)| open.is_owed_by(ordinal)).map(|(jid, _)| *jid).collect();
+    let owed: Vec<JobId> = tx
+        .index
+        .open
+        .iter()
+        .filter(|(_, open)| open.is_owed_by(ordinal))
+        .map(|(jid, _)| *jid)
+        .collect();
     for jid in owed {
         batch::pause_if_running(tx, jid, ordinal);
         settle(tx, jid, ordinal, Progress::Unreachable)?;
@@ -179,7 +216,12 @@ pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> 
 }
 
 /// Settles a minion that owes an answer without one.
-pub(super) fn settle(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress: Progress) -> Result<(), StoreError> {
+pub(super) fn settle(
+    tx: &mut Tx<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    progress: Progress,
+) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
     batch::leave(&mut tx.over, open, jid, ordinal, tx.time);
     put_progress(tx, jid, ordinal, progress);
@@ -198,7 +240,12 @@ pub(super) fn put_progress(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progre
 }
 
 /// Puts the first result in place of whatever stood there.
-pub(super) fn put_result(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress: Progress) -> Result<(), StoreError> {
+pub(super) fn put_result(
+    tx: &mut Tx<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    progress: Progress,
+) -> Result<(), StoreError> {
     put_progress(tx, jid, ordinal, progress);
     if let Some(open) = tx.index.open.get_mut(&jid) {
         batch::leave(&mut tx.over, open, jid, ordinal, tx.time);
@@ -214,7 +261,8 @@ pub(super) fn put_result(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress
     Ok(())
 }
 
-/// After a minion was settled: starts the next turns, and closes the job if every minion is settled.
+/// After a minion was settled: starts the next turns, and closes the job if every minion is
+/// settled.
 pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
     batch::go_on(tx, jid)?;
     if tx.index.open.get(&jid).is_some_and(|open| open.scope.is_some()) {
@@ -224,7 +272,11 @@ pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreErro
         return Ok(());
     }
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
-    job::put_end(&mut tx.over, jid, EndRow { done: tx.time, returned: open.returned, ending: open.stand.end_reason });
+    job::put_end(
+        &mut tx.over,
+        jid,
+        EndRow { done: tx.time, returned: open.returned, ending: open.stand.end_reason },
+    );
     timeline::delete(&mut tx.over, Due::Acceptance, open.expires, &jid.to_bytes());
     batch::forget(&mut tx.over, &open, jid);
     timeline::put(&mut tx.over, Due::Retention, tx.time, &jid.to_bytes());
@@ -244,12 +296,14 @@ pub(super) fn expected(tx: &Tx<'_>, jid: JobId) -> Result<Option<Arc<RoaringBitm
     Ok(job::get(&tx.over, jid)?.map(|row| Arc::new(row.expected)))
 }
 
-/// Whether pieces of a long answer of `ordinal` may be held, without the rest; what is known of an open job is exact.
+/// Whether pieces of a long answer of `ordinal` may be held, without the rest; what is known of an
+/// open job is exact.
 pub(super) fn may_be_partial(tx: &Tx<'_>, jid: JobId, ordinal: Ordinal) -> bool {
     tx.index.open.get(&jid).is_none_or(|open| open.partial.contains(ordinal.0))
 }
 
-/// Notes that pieces of a long answer of `ordinal` are held without the rest, or that they are no longer.
+/// Notes that pieces of a long answer of `ordinal` are held without the rest, or that they are no
+/// longer.
 pub(super) fn note_partial(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, is_partial: bool) {
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
     if is_partial {
@@ -272,7 +326,11 @@ pub(super) enum Involvement {
     Settled,
 }
 
-pub(super) fn standing(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) -> Result<Involvement, StoreError> {
+pub(super) fn standing(
+    tx: &mut Tx<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+) -> Result<Involvement, StoreError> {
     if let Some(open) = tx.index.open.get(&jid) {
         return Ok(match (open.is_owed_by(ordinal), open.expected.contains(ordinal.0)) {
             (true, _) => Involvement::Owing,

@@ -6,11 +6,12 @@
 //!      └────▶ denied (the id belongs to another key) ─ accept ─▶ accepted, and the other key becomes denied
 //! ```
 //!
-//! **Invariants.** An id has at most one key that is not denied. Ordinals are dense from 1 and never given twice. A minion
-//! that loses its acceptance while it owes answers is unreachable for those jobs from that entry on.
+//! **Invariants.** An id has at most one key that is not denied. Ordinals are dense from 1 and
+//! never given twice. A minion that loses its acceptance while it owes answers is unreachable for
+//! those jobs from that entry on.
 
 use super::{Stop, Tx, job};
-use crate::command::{Effect, KeyCommand, CommandError, Reply};
+use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::shares::Full;
@@ -31,7 +32,9 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &KeyCommand) -> Result<Reply, Stop
         KeyCommand::Submit { minion, public_key, source } => {
             changed.extend(submit(tx, minion, *public_key, source.clone())?);
         }
-        KeyCommand::Cloned { minion, public_key } => changed.extend(mark_cloned(tx, minion, public_key)),
+        KeyCommand::Cloned { minion, public_key } => {
+            changed.extend(mark_cloned(tx, minion, public_key))
+        }
         KeyCommand::Enrolment(command) => changed.extend(super::enrolment::apply(tx, command)?),
         KeyCommand::Accept { keys, by } => {
             for (minion, fingerprint) in keys {
@@ -92,11 +95,15 @@ pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<()
     index.pending.check(source, max).map_err(|full| {
         CommandError::Limit(match full {
             Full::All => {
-                format!("{max} keys are pending, which is the setting pending_keys_max; accept, reject or delete some")
+                format!(
+                    "{max} keys are pending, which is the setting pending_keys_max; \
+                     accept, reject or delete some"
+                )
             }
             Full::Own(own) => format!(
-                "{own} keys from the same address are pending, and no more places than that are left for all others (the \
-                 setting pending_keys_max is {max}); accept, reject or delete some"
+                "{own} keys from the same address are pending, \
+                 and no more places than that are left for all others (the setting \
+                 pending_keys_max is {max}); accept, reject or delete some"
             ),
         })
     })
@@ -169,7 +176,9 @@ fn reject(
     by: &str,
 ) -> Result<Option<KeyRecord>, StoreError> {
     let held = tx.index.keys.get(minion).filter(|held| held.fingerprint() == *fingerprint);
-    let Some(mut record) = held.filter(|held| held.state != KeyState::Rejected).cloned() else { return Ok(None) };
+    let Some(mut record) = held.filter(|held| held.state != KeyState::Rejected).cloned() else {
+        return Ok(None);
+    };
     decide(tx, &mut record, KeyState::Rejected, by)?;
     if let Some(ordinal) = record.ordinal {
         job::lose(tx, ordinal)?;
@@ -177,7 +186,11 @@ fn reject(
     Ok(Some(record))
 }
 
-fn delete(tx: &mut Tx<'_>, minion: &MinionId, fingerprint: &Fingerprint) -> Result<Option<KeyRecord>, StoreError> {
+fn delete(
+    tx: &mut Tx<'_>,
+    minion: &MinionId,
+    fingerprint: &Fingerprint,
+) -> Result<Option<KeyRecord>, StoreError> {
     let held = tx.index.keys.get(minion).filter(|held| held.fingerprint() == *fingerprint).cloned();
     let record = match held {
         Some(record) => {
@@ -212,12 +225,22 @@ pub(super) fn expire_denied(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), Store
 }
 
 /// Puts a decision on a key, giving it an ordinal if it is accepted for the first time.
-fn decide(tx: &mut Tx<'_>, record: &mut KeyRecord, state: KeyState, by: &str) -> Result<(), StoreError> {
+fn decide(
+    tx: &mut Tx<'_>,
+    record: &mut KeyRecord,
+    state: KeyState,
+    by: &str,
+) -> Result<(), StoreError> {
     if state == KeyState::Accepted && record.ordinal.is_none() {
         record.ordinal = Some(number(tx, &record.minion)?);
     }
     if record.state == KeyState::Pending {
-        timeline::delete(&mut tx.over, Due::PendingKey, record.submitted, record.minion.as_str().as_bytes());
+        timeline::delete(
+            &mut tx.over,
+            Due::PendingKey,
+            record.submitted,
+            record.minion.as_str().as_bytes(),
+        );
     }
     record.state = state;
     record.cloned = None;
@@ -233,7 +256,8 @@ fn number(tx: &mut Tx<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
     let ordinal = Ordinal(tx.index.next_ordinal);
     // Four thousand million acceptances: not reached, but never wrapped around either.
     let next = tx.index.next_ordinal.checked_add(1);
-    tx.index.next_ordinal = next.ok_or_else(|| StoreError::corrupt("the counter next_ordinal", "it is used up"))?;
+    tx.index.next_ordinal =
+        next.ok_or_else(|| StoreError::corrupt("the counter next_ordinal", "it is used up"))?;
     meta::put_number(&mut tx.over, meta::NEXT_ORDINAL, u64::from(tx.index.next_ordinal));
     minion::put(&mut tx.over, ordinal, &MinionRow { minion: minion.clone(), numbered: tx.time });
     tx.index.names.insert(ordinal, minion.clone());
@@ -243,7 +267,12 @@ fn number(tx: &mut Tx<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
 fn put(tx: &mut Tx<'_>, record: &KeyRecord) {
     key::put(&mut tx.over, record);
     if record.state == KeyState::Pending {
-        timeline::put(&mut tx.over, Due::PendingKey, record.submitted, record.minion.as_str().as_bytes());
+        timeline::put(
+            &mut tx.over,
+            Due::PendingKey,
+            record.submitted,
+            record.minion.as_str().as_bytes(),
+        );
     }
     tx.index.put_key(record.clone());
 }
@@ -251,7 +280,12 @@ fn put(tx: &mut Tx<'_>, record: &KeyRecord) {
 fn remove(tx: &mut Tx<'_>, record: &KeyRecord) {
     key::delete(&mut tx.over, &record.minion);
     if record.state == KeyState::Pending {
-        timeline::delete(&mut tx.over, Due::PendingKey, record.submitted, record.minion.as_str().as_bytes());
+        timeline::delete(
+            &mut tx.over,
+            Due::PendingKey,
+            record.submitted,
+            record.minion.as_str().as_bytes(),
+        );
     }
     tx.index.remove_key(&record.minion);
 }
@@ -262,7 +296,11 @@ fn put_denied(tx: &mut Tx<'_>, record: &KeyRecord) {
     timeline::put(&mut tx.over, Due::DeniedKey, record.submitted, &subject);
 }
 
-fn take_denied(tx: &mut Tx<'_>, minion: &MinionId, fingerprint: &Fingerprint) -> Result<Option<KeyRecord>, StoreError> {
+fn take_denied(
+    tx: &mut Tx<'_>,
+    minion: &MinionId,
+    fingerprint: &Fingerprint,
+) -> Result<Option<KeyRecord>, StoreError> {
     let Some(record) = key::denied(&tx.over, minion, fingerprint)? else { return Ok(None) };
     key::delete_denied(&mut tx.over, minion, fingerprint);
     let subject = key::denied_subject(minion, fingerprint);
@@ -270,7 +308,8 @@ fn take_denied(tx: &mut Tx<'_>, minion: &MinionId, fingerprint: &Fingerprint) ->
     Ok(Some(record))
 }
 
-/// Cleans up after a minion that lost its ordinal: drops its grains, labels and mine, and no job waits for it.
+/// Cleans up after a minion that lost its ordinal: drops its grains, labels and mine, and no job
+/// waits for it.
 fn forget_minion(tx: &mut Tx<'_>, ordinal: Option<Ordinal>) -> Result<(), StoreError> {
     let Some(ordinal) = ordinal else { return Ok(()) };
     facts::delete(&mut tx.over, ordinal);

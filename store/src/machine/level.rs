@@ -1,4 +1,5 @@
-//! The feature level rises. It never falls, and a replica that does not know the new one stops before it applies anything else.
+//! The feature level rises. It never falls, and a replica that does not know the new one stops
+//! before it applies anything else.
 
 use super::{Stop, Tx};
 use crate::command::Reply;

@@ -1,12 +1,13 @@
 //! The cluster's beginning, join tokens, joining masters, the master list.
 //!
-//! A name belongs to the key that holds it: as long as its master is in the master list, and for [`NAME_HELD`] after a join
-//! that has not got there yet, so that a joiner that died on the way does not block its name for ever. Master ids are never
-//! given twice. A joiner that asks again gets the same id until it serves; from then on, nothing that a join says changes
-//! anything about it.
+//! A name belongs to the key that holds it: as long as its master is in the master list, and for
+//! [`NAME_HELD`] after a join that has not got there yet, so that a joiner that died on the way
+//! does not block its name for ever. Master ids are never given twice. A joiner that asks again
+//! gets the same id until it serves; from then on, nothing that a join says changes anything about
+//! it.
 
 use super::{Stop, Tx};
-use crate::command::{Effect, MasterCommand, CommandError, Reply};
+use crate::command::{CommandError, Effect, MasterCommand, Reply};
 use crate::error::StoreError;
 use crate::table::master::{self, MasterRow, TokenRow};
 use crate::table::meta::{self, CaRow};
@@ -29,7 +30,15 @@ const FIRST_MASTER: MasterId = MasterId(1);
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, Stop> {
     match command {
-        MasterCommand::Bootstrap { cluster, ca, secret_check, ca_certificate_pem, master_list, settings, level } => {
+        MasterCommand::Bootstrap {
+            cluster,
+            ca,
+            secret_check,
+            ca_certificate_pem,
+            master_list,
+            settings,
+            level,
+        } => {
             let row = CaRow {
                 cluster: *cluster,
                 public_key: *ca,
@@ -45,12 +54,23 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
             }
             Ok(Reply::Done)
         }
-        MasterCommand::Token { secret_hash, ttl_ms, uses } => token(tx, secret_hash, *ttl_ms, *uses),
-        MasterCommand::Join { secret_hash, name, public_key } => join(tx, secret_hash, name, *public_key),
+        MasterCommand::Token { secret_hash, ttl_ms, uses } => {
+            token(tx, secret_hash, *ttl_ms, *uses)
+        }
+        MasterCommand::Join { secret_hash, name, public_key } => {
+            join(tx, secret_hash, name, *public_key)
+        }
         MasterCommand::Plan { master_list } => plan(tx, master_list),
         MasterCommand::MasterList { master_list } => replace_master_list(tx, master_list),
         MasterCommand::Rejoin { gone, name, public_key } => rejoin(tx, *gone, name, *public_key),
-        MasterCommand::ForceNewCluster { cluster, ca_certificate_pem, secret_check, ca, level, master_list } => {
+        MasterCommand::ForceNewCluster {
+            cluster,
+            ca_certificate_pem,
+            secret_check,
+            ca,
+            level,
+            master_list,
+        } => {
             let Some(mut row) = tx.index.ca.clone() else { return Err(not_bootstrapped().into()) };
             row.certificate_pem.clone_from(ca_certificate_pem);
             row.secret_check.clone_from(secret_check);
@@ -64,16 +84,26 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
 
 fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> Result<(), Stop> {
     if let Some(held) = &tx.index.ca {
-        return Err(CommandError::Conflict(format!("this cluster was bootstrapped already, its id is {}", held.cluster)).into());
+        return Err(CommandError::Conflict(format!(
+            "this cluster was bootstrapped already, its id is {}",
+            held.cluster
+        ))
+        .into());
     }
     let listed = read(master_list, &row.public_key, row.cluster)?;
     let [first_master] = listed.masters.as_slice() else {
-        return Err(
-            CommandError::Invalid(format!("the first master list has {} masters, not one", listed.masters.len())).into()
-        );
+        return Err(CommandError::Invalid(format!(
+            "the first master list has {} masters, not one",
+            listed.masters.len()
+        ))
+        .into());
     };
     if first_master.id != FIRST_MASTER {
-        return Err(CommandError::Invalid(format!("the first master has the id {}, not {FIRST_MASTER}", first_master.id)).into());
+        return Err(CommandError::Invalid(format!(
+            "the first master has the id {}, not {FIRST_MASTER}",
+            first_master.id
+        ))
+        .into());
     }
     let master = MasterRow {
         name: first_master.name.clone(),
@@ -92,9 +122,15 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
 }
 
 /// The master list, if `ca` signed it for `cluster` and it makes sense.
-pub(super) fn read(master_list: &Signed<MasterList>, ca: &PublicKey, cluster: ClusterId) -> Result<MasterList, CommandError> {
-    let listed =
-        master_list.verify(ca).map_err(|error| CommandError::Invalid(format!("the master list: {error}")))?.into_inner();
+pub(super) fn read(
+    master_list: &Signed<MasterList>,
+    ca: &PublicKey,
+    cluster: ClusterId,
+) -> Result<MasterList, CommandError> {
+    let listed = master_list
+        .verify(ca)
+        .map_err(|error| CommandError::Invalid(format!("the master list: {error}")))?
+        .into_inner();
     check(&listed, cluster)?;
     Ok(listed)
 }
@@ -117,7 +153,9 @@ fn check(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
     let ids: BTreeSet<_> = listed.masters.iter().map(|master| master.id).collect();
     let names: BTreeSet<_> = listed.masters.iter().map(|master| master.name.as_str()).collect();
     if ids.len() < listed.masters.len() || names.len() < listed.masters.len() {
-        return Err(CommandError::Invalid("the master list has two masters of one id or one name".into()));
+        return Err(CommandError::Invalid(
+            "the master list has two masters of one id or one name".into(),
+        ));
     }
     Ok(())
 }
@@ -129,15 +167,21 @@ pub(super) fn not_bootstrapped() -> CommandError {
 fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Result<Reply, Stop> {
     if ttl_ms == 0 || ttl_ms > TOKEN_TTL_MS_MAX || uses == 0 {
         return Err(CommandError::Invalid(format!(
-            "a token for {uses} uses and {ttl_ms} ms: it needs at least one use and 1 to {TOKEN_TTL_MS_MAX} ms"
+            "a token for {uses} uses and {ttl_ms} ms: it needs at least one use and 1 to \
+             {TOKEN_TTL_MS_MAX} ms"
         ))
         .into());
     }
     if master::token(&tx.over, secret_hash)?.is_some() {
-        return Err(CommandError::Conflict("this token was made before; make another one".into()).into());
+        return Err(
+            CommandError::Conflict("this token was made before; make another one".into()).into()
+        );
     }
     if master::tokens(&tx.over, TOKENS_MAX)? >= TOKENS_MAX {
-        return Err(CommandError::Limit(format!("{TOKENS_MAX} join tokens are waiting; let some of them end")).into());
+        return Err(CommandError::Limit(format!(
+            "{TOKENS_MAX} join tokens are waiting; let some of them end"
+        ))
+        .into());
     }
     let expires = tx.time.plus(Duration::from_millis(ttl_ms));
     master::put_token(&mut tx.over, secret_hash, TokenRow { expires, uses });
@@ -145,30 +189,45 @@ fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Res
     Ok(Reply::Token { expires })
 }
 
-fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicKey) -> Result<Reply, Stop> {
+fn join(
+    tx: &mut Tx<'_>,
+    secret_hash: &[u8; 32],
+    name: &str,
+    public_key: PublicKey,
+) -> Result<Reply, Stop> {
     check_name(name)?;
     let masters = master::all(&tx.over)?;
     let same = |row: &MasterRow| row.public_key == public_key && row.name == name;
-    if let Some((id, _)) = masters.iter().find(|(_, row)| same(row) && row.token.as_ref() == Some(secret_hash)) {
+    if let Some((id, _)) =
+        masters.iter().find(|(_, row)| same(row) && row.token.as_ref() == Some(secret_hash))
+    {
         return given_before(tx, *id);
     }
-    let refuse = |cause: &str| CommandError::Token(format!("{cause}; make a new one with `saltern cluster join-token`"));
-    let token = master::token(&tx.over, secret_hash)?.ok_or_else(|| refuse("the join token is unknown or used up"))?;
+    let refuse = |cause: &str| {
+        CommandError::Token(format!("{cause}; make a new one with `saltern cluster join-token`"))
+    };
+    let token = master::token(&tx.over, secret_hash)?
+        .ok_or_else(|| refuse("the join token is unknown or used up"))?;
     if token.expires <= tx.time {
         return Err(refuse(&format!("the join token ended at {}", token.expires)).into());
     }
-    // A master that was just removed can still derive every join token. All of them end with the rotation.
+    // A master that was just removed can still derive every join token. All of them end with the
+    // rotation.
     let secrets = meta::secrets(&tx.over)?;
     if secrets.wanted > secrets.epoch {
         return Err(refuse("the state secret is being changed, which ends every join token").into());
     }
     let listed = listed(tx)?;
     let mut stale = Vec::new();
-    for (id, row) in masters.iter().filter(|(_, row)| row.name == name || row.public_key == public_key) {
-        // An attempt of its own under another token is given up, as long as it has not reached the master list.
+    for (id, row) in
+        masters.iter().filter(|(_, row)| row.name == name || row.public_key == public_key)
+    {
+        // An attempt of its own under another token is given up, as long as it has not reached the
+        // master list.
         if listed.contains(id) || (!same(row) && tx.time.since(row.joined) < NAME_HELD) {
             return Err(CommandError::Conflict(format!(
-                "the name {name:?} or the key belongs to the master {id}; if that one never came, remove it"
+                "the name {name:?} or the key belongs to the master {id}; \
+                 if that one never came, remove it"
             ))
             .into());
         }
@@ -178,7 +237,13 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
         master::delete(&mut tx.over, id);
     }
     use_token(tx, secret_hash, token);
-    let row = MasterRow { name: name.into(), public_key, joined: tx.time, replaces: None, token: Some(*secret_hash) };
+    let row = MasterRow {
+        name: name.into(),
+        public_key,
+        joined: tx.time,
+        replaces: None,
+        token: Some(*secret_hash),
+    };
     Ok(Reply::Joined { master: give_id(tx, &row) })
 }
 
@@ -186,8 +251,9 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
 fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
     if is_serving(tx.index.master_list.as_ref(), master) {
         return Err(CommandError::Conflict(format!(
-            "the master {master} has joined and serves: what it was given stands in its data directory only; if that is lost, \
-             remove it with `saltern cluster remove` and join with an empty directory"
+            "the master {master} has joined and serves: what it was given stands in its data \
+             directory only; if that is lost, remove it with `saltern cluster remove` and join \
+             with an empty directory"
         ))
         .into());
     }
@@ -197,21 +263,33 @@ fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
 /// Whether `master_list` lists `master` as one that has caught up.
 fn is_serving(master_list: Option<&Signed<MasterList>>, master: MasterId) -> bool {
     let master_list = master_list.and_then(|signed| signed.peek().ok());
-    master_list.is_some_and(|held| held.master(master).is_some_and(|record| record.state != MasterState::Joining))
+    master_list.is_some_and(|held| {
+        held.master(master).is_some_and(|record| record.state != MasterState::Joining)
+    })
 }
 
-/// A master that lost its data asks under its old id, which it proved. It keeps its name, gets a fresh id, and takes the old
-/// one's place by the next master list. An earlier attempt that has not got there yet (its key was lost) is forgotten.
-fn rejoin(tx: &mut Tx<'_>, gone: MasterId, name: &str, public_key: PublicKey) -> Result<Reply, Stop> {
+/// A master that lost its data asks under its old id, which it proved. It keeps its name, gets a
+/// fresh id, and takes the old one's place by the next master list. An earlier attempt that has not
+/// got there yet (its key was lost) is forgotten.
+fn rejoin(
+    tx: &mut Tx<'_>,
+    gone: MasterId,
+    name: &str,
+    public_key: PublicKey,
+) -> Result<Reply, Stop> {
     check_name(name)?;
     let masters = master::all(&tx.over)?;
-    let same = |row: &MasterRow| row.public_key == public_key && row.name == name && row.replaces == Some(gone);
+    let same = |row: &MasterRow| {
+        row.public_key == public_key && row.name == name && row.replaces == Some(gone)
+    };
     if let Some((id, _)) = masters.iter().find(|(_, row)| same(row)) {
         return given_before(tx, *id);
     }
     let listed = listed(tx)?;
     if !listed.contains(&gone) {
-        let cause = format!("the master {gone} is not in the master list (any more): join again with a token");
+        let cause = format!(
+            "the master {gone} is not in the master list (any more): join again with a token"
+        );
         return Err(CommandError::NotFound(cause).into());
     }
     let mut stale = Vec::new();
@@ -221,7 +299,8 @@ fn rejoin(tx: &mut Tx<'_>, gone: MasterId, name: &str, public_key: PublicKey) ->
         let held = listed.contains(id) || tx.time.since(row.joined) < NAME_HELD;
         if clashes && held && !earlier {
             return Err(CommandError::Conflict(format!(
-                "the name {name:?} or the key belongs to the master {id}; if that one never came, remove it"
+                "the name {name:?} or the key belongs to the master {id}; \
+                 if that one never came, remove it"
             ))
             .into());
         }
@@ -232,13 +311,21 @@ fn rejoin(tx: &mut Tx<'_>, gone: MasterId, name: &str, public_key: PublicKey) ->
     for id in stale {
         master::delete(&mut tx.over, id);
     }
-    let row = MasterRow { name: name.into(), public_key, joined: tx.time, replaces: Some(gone), token: None };
+    let row = MasterRow {
+        name: name.into(),
+        public_key,
+        joined: tx.time,
+        replaces: Some(gone),
+        token: None,
+    };
     Ok(Reply::Joined { master: give_id(tx, &row) })
 }
 
 fn check_name(name: &str) -> Result<(), CommandError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(CommandError::Invalid(format!("the name {name:?} must have 1 to {NAME_BYTES_MAX} bytes")));
+        return Err(CommandError::Invalid(format!(
+            "the name {name:?} must have 1 to {NAME_BYTES_MAX} bytes"
+        )));
     }
     Ok(())
 }
@@ -260,7 +347,11 @@ fn use_token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], token: TokenRow) {
 }
 
 /// Removes a token. Used by ticks, too.
-pub(super) fn forget_token(tx: &mut Tx<'_>, expires: saltern_wire::LogicalTime, secret_hash: &[u8]) {
+pub(super) fn forget_token(
+    tx: &mut Tx<'_>,
+    expires: saltern_wire::LogicalTime,
+    secret_hash: &[u8],
+) {
     master::delete_token(&mut tx.over, secret_hash);
     timeline::delete(&mut tx.over, Due::Token, expires, secret_hash);
 }
@@ -274,7 +365,10 @@ fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
     require_same_identities(next, &held, &rows)?;
     match meta::plan(&tx.over)? {
         Some(planned) if planned.version > held.version && planned != *next => {
-            let cause = format!("another master list of version {} waits to be signed; build it anew", planned.version);
+            let cause = format!(
+                "another master list of version {} waits to be signed; build it anew",
+                planned.version
+            );
             Err(CommandError::Conflict(cause).into())
         }
         Some(_) | None => {
@@ -285,7 +379,11 @@ fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
 }
 
 /// Whether `next` may take the place of `held`, given the masters that have an id.
-fn require_follows(next: &MasterList, held: &MasterList, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
+fn require_follows(
+    next: &MasterList,
+    held: &MasterList,
+    rows: &[(MasterId, MasterRow)],
+) -> Result<(), CommandError> {
     if (next.generation, next.version) != (held.generation, held.version + 1) {
         return Err(CommandError::Conflict(format!(
             "the master list has generation {} and version {}, expected {} and {}; build it anew",
@@ -295,7 +393,8 @@ fn require_follows(next: &MasterList, held: &MasterList, rows: &[(MasterId, Mast
             held.version + 1
         )));
     }
-    // An id that was given and taken back comes from a join that was answered before its master was removed.
+    // An id that was given and taken back comes from a join that was answered before its master was
+    // removed.
     let is_known = |id: MasterId| rows.iter().any(|(known, _)| *known == id);
     if let Some(strange) = next.masters.iter().find(|master| !is_known(master.id)) {
         return Err(CommandError::Invalid(format!(
@@ -306,33 +405,47 @@ fn require_follows(next: &MasterList, held: &MasterList, rows: &[(MasterId, Mast
     Ok(())
 }
 
-/// Refuses a master list by which one master would pass for another: the majority certifies the keys and hosts that stand in it.
-fn require_same_identities(next: &MasterList, held: &MasterList, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
+/// Refuses a master list by which one master would pass for another: the majority certifies the
+/// keys and hosts that stand in it.
+fn require_same_identities(
+    next: &MasterList,
+    held: &MasterList,
+    rows: &[(MasterId, MasterRow)],
+) -> Result<(), CommandError> {
     for record in &next.masters {
         let id = record.id;
         let before = held.master(record.id);
-        if !rows
-            .iter()
-            .any(|(known, row)| *known == id && row.public_key == record.public_key && row.name == record.name)
-        {
-            let cause = format!("the master {id} joined with another key or name: remove it, and let it join again");
+        if !rows.iter().any(|(known, row)| {
+            *known == id && row.public_key == record.public_key && row.name == record.name
+        }) {
+            let cause = format!(
+                "the master {id} joined with another key or name: remove it, and let it join again"
+            );
             return Err(CommandError::Invalid(cause));
         }
         let moves = before.is_none_or(|before| before.endpoints != record.endpoints);
         if moves && let Some(host) = record.endpoints.reserved_host() {
-            let cause = format!("{host} ends in .saltern, which masters call each other by: `advertise` another name");
+            let cause = format!(
+                "{host} ends in .saltern, which masters call each other by: \
+                 `advertise` another name"
+            );
             return Err(CommandError::Invalid(cause));
         }
         let serves = before.is_some_and(|before| before.state != MasterState::Joining);
         if serves && (moves || record.state == MasterState::Joining) {
-            let cause = format!("the master {id} serves, and neither moves nor joins anew: remove it first");
+            let cause = format!(
+                "the master {id} serves, and neither moves nor joins anew: remove it first"
+            );
             return Err(CommandError::Invalid(cause));
         }
     }
-    let made_up = next.retired.iter().any(|retired| held.signer(retired.id) != Some(&retired.public_key));
+    let made_up =
+        next.retired.iter().any(|retired| held.signer(retired.id) != Some(&retired.public_key));
     if made_up || next.succeeds != held.succeeds {
-        let cause =
-            format!("the master list {} names former masters or clusters that were none; build it anew", next.version);
+        let cause = format!(
+            "the master list {} names former masters or clusters that were none; build it anew",
+            next.version
+        );
         return Err(CommandError::Invalid(cause));
     }
     Ok(())
@@ -344,8 +457,9 @@ fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Res
     let held = held(tx)?;
     let rows = master::all(&tx.over)?;
     require_follows(&next, &held, &rows)?;
-    let follows =
-        |gone: MasterId| rows.iter().any(|(id, row)| row.replaces == Some(gone) && next.master(*id).is_some());
+    let follows = |gone: MasterId| {
+        rows.iter().any(|(id, row)| row.replaces == Some(gone) && next.master(*id).is_some())
+    };
     let mut removed = false;
     for gone in held.masters.iter().filter(|master| next.master(master.id).is_none()) {
         // One that comes back under a fresh id takes its secrets along.
@@ -354,7 +468,8 @@ fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Res
     }
     if removed {
         super::secret::want_anew(tx)?;
-        // The removed master may have begun a join of its own, to complete it later and be given the new secret.
+        // The removed master may have begun a join of its own, to complete it later and be given
+        // the new secret.
         for (id, row) in &rows {
             let replaces_listed = row.replaces.is_some_and(|gone| next.master(gone).is_some());
             if held.master(*id).is_none() && next.master(*id).is_none() && !replaces_listed {
@@ -369,7 +484,11 @@ fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Res
 /// The master list that is in place.
 pub(super) fn held(tx: &Tx<'_>) -> Result<MasterList, StoreError> {
     let corrupt = |cause: String| StoreError::corrupt("the master list", cause);
-    let signed = tx.index.master_list.as_ref().ok_or_else(|| corrupt("there is none in a bootstrapped cluster".into()))?;
+    let signed = tx
+        .index
+        .master_list
+        .as_ref()
+        .ok_or_else(|| corrupt("there is none in a bootstrapped cluster".into()))?;
     signed.peek().map_err(|error| corrupt(error.to_string()))
 }
 

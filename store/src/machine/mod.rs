@@ -6,18 +6,21 @@
 //!                                                    └▶ Applied (the answer)  +  Vec<Effect> (hints)  +  rows in the overlay
 //! ```
 //!
-//! **Invariants.** What comes out depends on the state and the proposal and on nothing else: no clock, no random source, no
-//! order of a hash map, no local configuration. A refusal is a value, the same on every replica, and leaves no row behind
-//! (every command checks before it writes). How commands are grouped into calls does not show in the result. Work per
-//! command is bounded: per tick by the constants of [`tick`], per command by the size of a log entry.
+//! **Invariants.** What comes out depends on the state and the proposal and on nothing else: no
+//! clock, no random source, no order of a hash map, no local configuration. A refusal is a value,
+//! the same on every replica, and leaves no row behind (every command checks before it writes). How
+//! commands are grouped into calls does not show in the result. Work per command is bounded: per
+//! tick by the constants of [`tick`], per command by the size of a log entry.
 //!
 //! **It refuses** to guess: a row that cannot be read is a [`StoreError`] and stops this replica.
 
 pub(crate) mod access;
 pub(crate) mod audit;
+mod batch;
 mod deployment;
 mod enrolment;
 mod files;
+mod force_new_cluster;
 mod job;
 pub(crate) mod key;
 mod level;
@@ -25,17 +28,15 @@ mod master;
 mod mine;
 mod minion;
 mod orphan;
-mod scrub;
 mod pillar;
 mod record;
-mod force_new_cluster;
 mod retention;
-mod batch;
+mod scrub;
 mod secret;
 mod settings;
 mod tick;
 
-use crate::command::{Applied, Command, Effect, JobCommand, Proposal, CommandError, Reply};
+use crate::command::{Applied, Command, CommandError, Effect, JobCommand, Proposal, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::job::Freed;
@@ -55,7 +56,8 @@ pub(crate) use tick::next_due;
 /// How long a request id finds its first answer. Longer than any client retries.
 pub(crate) const REQUEST_KEPT: Duration = Duration::from_secs(24 * 3600);
 
-/// One call of apply: the rows that change, the index that changes with them, and what the current command did.
+/// One call of apply: the rows that change, the index that changes with them, and what the current
+/// command did.
 pub(crate) struct Tx<'a> {
     pub(crate) over: Overlay,
     pub(crate) index: &'a mut Index,
@@ -68,7 +70,8 @@ pub(crate) struct Tx<'a> {
     pub(crate) effects: Vec<Effect>,
     /// Jobs that this call has forgotten.
     pub(crate) freed: Freed,
-    /// Expected minions of jobs that are no longer open, as far as this call has asked; `None` for jobs that are not held.
+    /// Expected minions of jobs that are no longer open, as far as this call has asked; `None` for
+    /// jobs that are not held.
     closed: BTreeMap<JobId, Option<Arc<RoaringBitmap>>>,
 }
 
@@ -95,7 +98,16 @@ impl<'a> Tx<'a> {
     pub(crate) fn new(over: Overlay, index: &'a mut Index) -> Self {
         let time = index.time;
         let closed = BTreeMap::new();
-        Self { over, index, entry: 0, time, by: MasterId(0), effects: Vec::new(), freed: None, closed }
+        Self {
+            over,
+            index,
+            entry: 0,
+            time,
+            by: MasterId(0),
+            effects: Vec::new(),
+            freed: None,
+            closed,
+        }
     }
 
     /// The name behind an ordinal, if it was ever given.
@@ -105,7 +117,11 @@ impl<'a> Tx<'a> {
 }
 
 /// Applies one proposal. The effects are in `tx.effects`.
-pub(crate) fn apply(tx: &mut Tx<'_>, entry: u64, proposal: &Proposal) -> Result<Applied, StoreError> {
+pub(crate) fn apply(
+    tx: &mut Tx<'_>,
+    entry: u64,
+    proposal: &Proposal,
+) -> Result<Applied, StoreError> {
     let next = LogicalTime::from_unix_micros(tx.index.time.unix_micros() + 1);
     tx.time = proposal.stamp.max(next);
     let before = std::mem::replace(&mut tx.index.time, tx.time);
@@ -151,7 +167,9 @@ fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
         Command::Key(command) => key::apply(tx, command),
         Command::Minion(command) => minion::apply(tx, command),
         Command::Job(JobCommand::Open { job }) => job::open(tx, job, None, token),
-        Command::Job(JobCommand::OpenBatch { job, policy }) => job::open(tx, job, Some(*policy), token),
+        Command::Job(JobCommand::OpenBatch { job, policy }) => {
+            job::open(tx, job, Some(*policy), token)
+        }
         Command::Job(JobCommand::Pause { jid, paused, by }) => batch::pause(tx, *jid, *paused, by),
         Command::Job(JobCommand::End { jid, by }) => batch::end(tx, *jid, by),
         Command::Job(JobCommand::Accept { accepted }) => job::accept(tx, accepted),
@@ -177,7 +195,9 @@ fn recall(tx: &Tx<'_>, row: RequestRow) -> Result<Applied, StoreError> {
     match row.answer {
         Answer::Whole(applied) => Ok(applied),
         Answer::Opened(jid) => {
-            let minions = job::expected(tx, jid)?.map(|expected| job::names(tx, &expected)).unwrap_or_default();
+            let minions = job::expected(tx, jid)?
+                .map(|expected| job::names(tx, &expected))
+                .unwrap_or_default();
             Ok(Ok(Reply::Opened { jid, minions }))
         }
     }
@@ -186,10 +206,19 @@ fn recall(tx: &Tx<'_>, row: RequestRow) -> Result<Applied, StoreError> {
 fn remember(tx: &mut Tx<'_>, request: RequestId, applied: &Applied) {
     let answer = match applied {
         Ok(Reply::Opened { jid, .. }) => Answer::Opened(*jid),
-        Ok(Reply::Done | Reply::Keys(_) | Reply::Recorded(_) | Reply::Joined { .. } | Reply::Token { .. }) | Err(_) => {
-            Answer::Whole(applied.clone())
-        }
+        Ok(
+            Reply::Done
+            | Reply::Keys(_)
+            | Reply::Recorded(_)
+            | Reply::Joined { .. }
+            | Reply::Token { .. },
+        )
+        | Err(_) => Answer::Whole(applied.clone()),
     };
-    table::request::put(&mut tx.over, request, &RequestRow { answer, revision: tx.entry, digest: request.digest() });
+    table::request::put(
+        &mut tx.over,
+        request,
+        &RequestRow { answer, revision: tx.entry, digest: request.digest() },
+    );
     timeline::put(&mut tx.over, Due::Request, tx.time, request.as_bytes());
 }

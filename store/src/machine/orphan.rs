@@ -1,7 +1,9 @@
-//! Returns for jobs that the truth does not hold (any more): kept under their jid for as long as results are kept, and no more
-//! than [`ORPHANS_BYTES_MAX`] of them, the oldest going first. A minion may forget what it was told is an orphan.
+//! Returns for jobs that the truth does not hold (any more): kept under their jid for as long as
+//! results are kept, and no more than [`ORPHANS_BYTES_MAX`] of them, the oldest going first. A
+//! minion may forget what it was told is an orphan.
 //!
-//! A minion keeps no more than it leaves free for the others (the rule of [`crate::shares`]); its further orphans are dropped.
+//! A minion keeps no more than it leaves free for the others (the rule of [`crate::shares`]); its
+//! further orphans are dropped.
 
 use super::Tx;
 use crate::error::StoreError;
@@ -12,11 +14,15 @@ use crate::table::timeline::{self, Due};
 use saltern_wire::job::{Recorded, ReturnPart};
 use saltern_wire::{LogicalTime, Ordinal};
 
-/// Most bytes of pieces kept. Orphans come from outboxes that were away for longer than results are kept: rare, but a minion can
-/// make them up, and what it makes up is on the disk of every master.
+/// Most bytes of pieces kept. Orphans come from outboxes that were away for longer than results are
+/// kept: rare, but a minion can make them up, and what it makes up is on the disk of every master.
 const ORPHANS_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
-pub(super) fn keep(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Recorded, StoreError> {
+pub(super) fn keep(
+    tx: &mut Tx<'_>,
+    ordinal: Ordinal,
+    part: &ReturnPart,
+) -> Result<Recorded, StoreError> {
     if tx.name(ordinal).is_none() {
         return Ok(Recorded::Untargeted);
     }
@@ -28,8 +34,13 @@ pub(super) fn keep(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Resu
     if own > ORPHANS_BYTES_MAX.saturating_sub(tx.index.orphans_bytes) {
         return Ok(Recorded::Orphan);
     }
-    let row =
-        ReturnRow { digest: part.digest, parts: part.parts, body: part.body.clone(), via: tx.by, recorded: tx.time };
+    let row = ReturnRow {
+        digest: part.digest,
+        parts: part.parts,
+        body: part.body.clone(),
+        via: tx.by,
+        recorded: tx.time,
+    };
     returns::put_piece(&mut tx.over, Table::Orphans, &subject, &row);
     timeline::put(&mut tx.over, Due::Orphan, tx.time, &subject);
     let cost = returns::orphan_cost(&tx.over, &subject)?;
@@ -46,7 +57,11 @@ pub(super) fn keep(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Resu
 }
 
 /// Removes one piece. Used by ticks, too.
-pub(super) fn forget(tx: &mut Tx<'_>, recorded: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
+pub(super) fn forget(
+    tx: &mut Tx<'_>,
+    recorded: LogicalTime,
+    subject: &[u8],
+) -> Result<(), StoreError> {
     let cost = returns::orphan_cost(&tx.over, subject)?;
     let ordinal = returns::orphan_sender(subject)?;
     tx.index.orphans_bytes = tx.index.orphans_bytes.saturating_sub(cost);

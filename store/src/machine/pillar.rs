@@ -1,7 +1,8 @@
-//! Labels and secrets. Labels end with the minion's key; secrets stay until an admin deletes them, and their number is bounded.
+//! Labels and secrets. Labels end with the minion's key; secrets stay until an admin deletes them,
+//! and their number is bounded.
 
 use super::{Stop, Tx};
-use crate::command::{Effect, CommandError, Reply};
+use crate::command::{CommandError, Effect, Reply};
 use crate::pillar::{PillarCommand, SealedSecret, SealedValue};
 use crate::table::{meta, pillar};
 use saltern_wire::MinionId;
@@ -10,7 +11,11 @@ use saltern_wire::key::KeyState;
 use saltern_wire::limits::SECRETS_MAX;
 use saltern_wire::pillar::{LabelChange, Readers, SecretRecord, check_labels, check_word};
 
-pub(super) fn apply(tx: &mut Tx<'_>, command: &PillarCommand, actor: Option<&Actor>) -> Result<Reply, Stop> {
+pub(super) fn apply(
+    tx: &mut Tx<'_>,
+    command: &PillarCommand,
+    actor: Option<&Actor>,
+) -> Result<Reply, Stop> {
     match command {
         PillarCommand::Label { minion, change } => label(tx, minion, change)?,
         PillarCommand::SetSecret { name, value, readers } => {
@@ -37,12 +42,15 @@ pub(super) fn describe(command: &PillarCommand) -> (&'static str, String) {
     match command {
         PillarCommand::Label { minion, change } => {
             let set = change.set.iter().map(|(name, value)| format!(" {name}={value}"));
-            let words: String = set.chain(change.remove.iter().map(|name| format!(" {name}-"))).collect();
+            let words: String =
+                set.chain(change.remove.iter().map(|name| format!(" {name}-"))).collect();
             ("minion.label", format!("{minion}{words}"))
         }
         PillarCommand::SetSecret { name, value, readers } => (
             if value.is_some() { "secret.set" } else { "secret.give" },
-            readers.as_ref().map_or_else(|| name.clone(), |readers| format!("{name} for {readers}")),
+            readers
+                .as_ref()
+                .map_or_else(|| name.clone(), |readers| format!("{name} for {readers}")),
         ),
         PillarCommand::DeleteSecret { name } => ("secret.delete", name.clone()),
     }
@@ -51,7 +59,10 @@ pub(super) fn describe(command: &PillarCommand) -> (&'static str, String) {
 fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(), Stop> {
     let key = tx.index.keys.get(minion).filter(|key| key.state == KeyState::Accepted);
     let Some(ordinal) = key.and_then(|key| key.ordinal) else {
-        return Err(CommandError::NotFound(format!("{minion} has no accepted key; accept it first")).into());
+        return Err(CommandError::NotFound(format!(
+            "{minion} has no accepted key; accept it first"
+        ))
+        .into());
     };
     let mut labels = pillar::labels(&tx.over, ordinal)?;
     labels.retain(|name, _| !change.remove.contains(name));
@@ -64,25 +75,44 @@ fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(),
 
 fn held(tx: &Tx<'_>, name: &str) -> Result<SealedSecret, Stop> {
     check_word("name of a secret", name).map_err(invalid)?;
-    let missing =
-        || CommandError::NotFound(format!("there is no secret {name}: `saltern secret list` shows those there are"));
+    let missing = || {
+        CommandError::NotFound(format!(
+            "there is no secret {name}: `saltern secret list` shows those there are"
+        ))
+    };
     Ok(pillar::secret(&tx.over, name)?.ok_or_else(missing)?)
 }
 
 /// The secret `name` with a new value and the readers that it has.
-fn with_value(tx: &Tx<'_>, name: &str, value: &SealedValue, actor: Option<&Actor>) -> Result<SealedSecret, Stop> {
+fn with_value(
+    tx: &Tx<'_>,
+    name: &str,
+    value: &SealedValue,
+    actor: Option<&Actor>,
+) -> Result<SealedSecret, Stop> {
     check_word("name of a secret", name).map_err(invalid)?;
     // A master that was removed knows the former state secret.
     if value.epoch != meta::secrets(&tx.over)?.epoch {
-        return Err(CommandError::Conflict(format!("the state secret has just changed: set {name} again")).into());
+        return Err(CommandError::Conflict(format!(
+            "the state secret has just changed: set {name} again"
+        ))
+        .into());
     }
     let readers = match pillar::secret(&tx.over, name)? {
         Some(before) => before.record.readers,
         None if pillar::secrets(&tx.over)?.len() < SECRETS_MAX => Readers::default(),
-        None => return Err(CommandError::Limit(format!("there are {SECRETS_MAX} secrets: delete unused ones")).into()),
+        None => {
+            return Err(CommandError::Limit(format!(
+                "there are {SECRETS_MAX} secrets: delete unused ones"
+            ))
+            .into());
+        }
     };
     let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
-    Ok(SealedSecret { record: SecretRecord { name: name.into(), readers, set: tx.time, by }, value: value.clone() })
+    Ok(SealedSecret {
+        record: SecretRecord { name: name.into(), readers, set: tx.time, by },
+        value: value.clone(),
+    })
 }
 
 fn invalid(cause: impl ToString) -> CommandError {

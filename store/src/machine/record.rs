@@ -1,12 +1,15 @@
-//! Returns: an upsert on (jid, ordinal). The first complete answer wins, an identical one is a no-op, a different one is kept
-//! beside it.
+//! Returns: an upsert on (jid, ordinal). The first complete answer wins, an identical one is a
+//! no-op, a different one is kept beside it.
 //!
-//! A refusal is weaker than a result. A minion whose disk takes nothing refuses what it is offered, and forgets that with its process; if
-//! the refusal is still on its way when the job is offered again, the minion runs it. Then the result stands, whichever of the two comes
-//! first. In a batch, such a late refusal is ignored once the minion has claimed its slot: it would free the slot while the job runs.
+//! A refusal is weaker than a result. A minion whose disk takes nothing refuses what it is offered,
+//! and forgets that with its process; if the refusal is still on its way when the job is offered
+//! again, the minion runs it. Then the result stands, whichever of the two comes first. In a batch,
+//! such a late refusal is ignored once the minion has claimed its slot: it would free the slot
+//! while the job runs.
 //!
-//! A return that cannot be read, or whose pieces do not fit their digest, is settled as failed with the reason as its value:
-//! refusing it would refuse the returns of other minions in the same entry, and dropping it would leave the job open.
+//! A return that cannot be read, or whose pieces do not fit their digest, is settled as failed with
+//! the reason as its value: refusing it would refuse the returns of other minions in the same
+//! entry, and dropping it would leave the job open.
 
 use super::job::{self, Involvement};
 use super::{Stop, Tx, orphan};
@@ -19,10 +22,11 @@ use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, Ordinal, Value};
 
-/// Pieces of contradicting answers kept per minion and job: enough to see in what they differ. A minion can make up as many as it
-/// likes.
+/// Pieces of contradicting answers kept per minion and job: enough to see in what they differ. A
+/// minion can make up as many as it likes.
 const CONFLICT_PIECES_MAX: usize = 4;
-/// Most pieces of one return, whatever the setting `return_bytes_max` says: their numbers are held in one row.
+/// Most pieces of one return, whatever the setting `return_bytes_max` says: their numbers are held
+/// in one row.
 const PARTS_MAX: u16 = 4096;
 
 pub(super) fn record(tx: &mut Tx<'_>, parts: &[(Ordinal, ReturnPart)]) -> Result<Reply, Stop> {
@@ -33,19 +37,25 @@ pub(super) fn record(tx: &mut Tx<'_>, parts: &[(Ordinal, ReturnPart)]) -> Result
     Ok(Reply::Recorded(verdicts))
 }
 
-fn record_part(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Recorded, StoreError> {
+fn record_part(
+    tx: &mut Tx<'_>,
+    ordinal: Ordinal,
+    part: &ReturnPart,
+) -> Result<Recorded, StoreError> {
     match job::standing(tx, part.jid, ordinal)? {
         Involvement::NoJob => return orphan::keep(tx, ordinal, part),
         Involvement::Untargeted => return Ok(Recorded::Untargeted),
         Involvement::Owing => {
-            let may_be_running = tx.index.open.get(&part.jid).is_some_and(|open| open.has_confirmed_slot(ordinal));
+            let may_be_running =
+                tx.index.open.get(&part.jid).is_some_and(|open| open.has_confirmed_slot(ordinal));
             if may_be_running && is_refusal(part.parts, &part.body) {
                 return Ok(Recorded::Duplicate);
             }
         }
         Involvement::Settled => {
             if let Some(held) = returns::get(&tx.over, part.jid, ordinal)? {
-                let refused = [is_refusal(held.parts, &held.body), is_refusal(part.parts, &part.body)];
+                let refused =
+                    [is_refusal(held.parts, &held.body), is_refusal(part.parts, &part.body)];
                 match refused {
                     // It ran the job after all.
                     [true, false] => {}
@@ -65,7 +75,8 @@ fn record_part(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<R
     assemble(tx, ordinal, part)
 }
 
-/// Whether an answer of so many parts, of which `body` is the only one, says that the job was not run.
+/// Whether an answer of so many parts, of which `body` is the only one, says that the job was not
+/// run.
 fn is_refusal(parts: u16, body: &[u8]) -> bool {
     let outcome = (parts == 1).then(|| saltern_wire::decode::<Outcome>(body));
     matches!(outcome, Some(Ok(Outcome { kind: OutcomeKind::Refused, .. })))
@@ -77,14 +88,18 @@ fn malformed(tx: &Tx<'_>, part: &ReturnPart) -> Option<String> {
         return Some(format!("part {} of {} is not a part", part.part, part.parts));
     }
     if part.body.len() > RETURN_PART_BYTES_MAX {
-        return Some(format!("a part has {} bytes, the limit is {RETURN_PART_BYTES_MAX}", part.body.len()));
+        return Some(format!(
+            "a part has {} bytes, the limit is {RETURN_PART_BYTES_MAX}",
+            part.body.len()
+        ));
     }
     too_large(tx, part.body.len() as u64)
 }
 
 fn too_large(tx: &Tx<'_>, bytes: u64) -> Option<String> {
     let max = tx.index.settings.return_bytes_max;
-    let reason = || format!("it has {bytes} bytes or more, the setting return_bytes_max allows {max}");
+    let reason =
+        || format!("it has {bytes} bytes or more, the setting return_bytes_max allows {max}");
     (bytes > max).then(reason)
 }
 
@@ -98,10 +113,15 @@ fn read(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
     Ok(outcome)
 }
 
-/// Keeps one piece of a long answer. A piece of another answer makes the earlier, incomplete one go.
+/// Keeps one piece of a long answer. A piece of another answer makes the earlier, incomplete one
+/// go.
 fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Recorded, StoreError> {
     let jid = part.jid;
-    let held = if job::may_be_partial(tx, jid, ordinal) { returns::assembly(&tx.over, jid, ordinal)? } else { None };
+    let held = if job::may_be_partial(tx, jid, ordinal) {
+        returns::assembly(&tx.over, jid, ordinal)?
+    } else {
+        None
+    };
     let mut row = match held {
         Some(row) if row.digest == part.digest && row.parts == part.parts => row,
         other => {
@@ -155,9 +175,12 @@ fn finish(
         // An incomplete answer that was begun before has lost.
         drop_assembly(tx, jid, ordinal)?;
     }
-    // A minion that owes an answer has no return on record; otherwise, a return on record here can only be an earlier refusal.
-    let had_refused = !job::is_owed(tx, jid, ordinal) && returns::get(&tx.over, jid, ordinal)?.is_some();
-    let row = ReturnRow { digest: part.digest, parts: part.parts, body, via: tx.by, recorded: tx.time };
+    // A minion that owes an answer has no return on record; otherwise, a return on record here can
+    // only be an earlier refusal.
+    let had_refused =
+        !job::is_owed(tx, jid, ordinal) && returns::get(&tx.over, jid, ordinal)?.is_some();
+    let row =
+        ReturnRow { digest: part.digest, parts: part.parts, body, via: tx.by, recorded: tx.time };
     returns::put(&mut tx.over, jid, ordinal, &row);
     if had_refused {
         job::put_progress(tx, jid, ordinal, progress_of(&outcome));
@@ -174,7 +197,8 @@ fn finish(
 }
 
 fn drop_assembly(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) -> Result<(), StoreError> {
-    if job::may_be_partial(tx, jid, ordinal) && returns::assembly(&tx.over, jid, ordinal)?.is_some() {
+    if job::may_be_partial(tx, jid, ordinal) && returns::assembly(&tx.over, jid, ordinal)?.is_some()
+    {
         returns::clear_parts(&mut tx.over, jid, ordinal);
         job::note_partial(tx, jid, ordinal, false);
     }
@@ -200,7 +224,12 @@ fn progress_of(outcome: &Outcome) -> Progress {
 }
 
 /// An answer is there already: the same again, or a different one, which is kept beside it.
-fn contradict(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart, held: &ReturnRow) -> Result<Recorded, StoreError> {
+fn contradict(
+    tx: &mut Tx<'_>,
+    ordinal: Ordinal,
+    part: &ReturnPart,
+    held: &ReturnRow,
+) -> Result<Recorded, StoreError> {
     if held.digest == part.digest {
         return Ok(Recorded::Duplicate);
     }

@@ -1,18 +1,19 @@
-//! Forgets jobs that were done long enough ago, with all that was recorded for them: whole buckets of time, in few removals of
-//! ranges.
+//! Forgets jobs that were done long enough ago, with all that was recorded for them: whole buckets
+//! of time, in few removals of ranges.
 //!
 //! ```text
 //!   jids rise with time:   … [ done  done  done  done ] open [ done  done ] │ not due yet …
 //!                              └── one removal a table ─┘       └─ another ─┘
 //! ```
 //!
-//! Everything recorded for a job stands under its jid, so that neighbours go together: a run of due jobs is one removal of a
-//! range in each table, whether it has one job or thousands with a million returns. A job is due when the bucket of time in
-//! which it was done is over for as long as results are kept; a bucket is a twenty-fourth of that, so that removals stay few
-//! for ever. What is left of a removed range on the disk is the business of [`crate::tables::Tables::reclaim`].
+//! Everything recorded for a job stands under its jid, so that neighbours go together: a run of due
+//! jobs is one removal of a range in each table, whether it has one job or thousands with a million
+//! returns. A job is due when the bucket of time in which it was done is over for as long as
+//! results are kept; a bucket is a twenty-fourth of that, so that removals stay few for ever. What
+//! is left of a removed range on the disk is the business of [`crate::tables::Tables::reclaim`].
 //!
-//! **Invariants.** No job goes before its time, and none that is held stands inside of a run. One tick forgets a bounded number
-//! of jobs; what is left over is still due at the next one.
+//! **Invariants.** No job goes before its time, and none that is held stands inside of a run. One
+//! tick forgets a bounded number of jobs; what is left over is still due at the next one.
 
 use super::Tx;
 use super::tick::before;
@@ -47,21 +48,29 @@ fn bucket(kept: Duration) -> u64 {
     cast::micros(length)
 }
 
-/// When what was done at `done` is forgotten: its bucket is over, and has been for as long as results are kept.
+/// When what was done at `done` is forgotten: its bucket is over, and has been for as long as
+/// results are kept.
 pub(super) fn due(done: LogicalTime, kept: Duration) -> LogicalTime {
     let bucket = bucket(kept);
-    LogicalTime::from_unix_micros((done.unix_micros() / bucket + 1).saturating_mul(bucket)).plus(kept)
+    LogicalTime::from_unix_micros((done.unix_micros() / bucket + 1).saturating_mul(bucket))
+        .plus(kept)
 }
 
 /// Forgets what is due.
 pub(super) fn forget(tx: &mut Tx<'_>, kept: Duration) -> Result<(), StoreError> {
     let bucket = bucket(kept);
-    let Some(over) = before(tx.time, kept).map(|end| end.unix_micros() / bucket * bucket) else { return Ok(()) };
-    let Some(newest) = over.checked_sub(1).map(LogicalTime::from_unix_micros) else { return Ok(()) };
-    let due = timeline::upto(&tx.over, &tx.over.horizons, Due::Retention, newest, JOBS_PER_TICK_MAX)?;
+    let Some(over) = before(tx.time, kept).map(|end| end.unix_micros() / bucket * bucket) else {
+        return Ok(());
+    };
+    let Some(newest) = over.checked_sub(1).map(LogicalTime::from_unix_micros) else {
+        return Ok(());
+    };
+    let due =
+        timeline::upto(&tx.over, &tx.over.horizons, Due::Retention, newest, JOBS_PER_TICK_MAX)?;
     let Some((time, subject)) = due.last() else { return Ok(()) };
     timeline::delete_upto(&mut tx.over, Due::Retention, *time, subject);
-    let jids = due.iter().map(|(_, subject)| super::tick::jid(subject)).collect::<Result<Vec<_>, _>>()?;
+    let jids =
+        due.iter().map(|(_, subject)| super::tick::jid(subject)).collect::<Result<Vec<_>, _>>()?;
     for jid in &jids {
         tx.closed.insert(*jid, None);
     }
@@ -83,25 +92,30 @@ fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreEr
     let mut wrong = None;
     let mut waiting = due.iter().peekable();
     let mut seen_upto = *last;
-    tx.over.visit(Table::JobEnds, &job::span(*first, *last), Direction::Forward, &mut |key, _| {
-        let jid = match job::jid_of(Table::JobEnds, key) {
-            Ok(jid) => jid,
-            Err(error) => {
-                wrong = Some(error);
+    tx.over.visit(
+        Table::JobEnds,
+        &job::span(*first, *last),
+        Direction::Forward,
+        &mut |key, _| {
+            let jid = match job::jid_of(Table::JobEnds, key) {
+                Ok(jid) => jid,
+                Err(error) => {
+                    wrong = Some(error);
+                    return ControlFlow::Break(());
+                }
+            };
+            looked += 1;
+            if looked > LOOKED_PER_TICK_MAX {
+                seen_upto = jid;
                 return ControlFlow::Break(());
             }
-        };
-        looked += 1;
-        if looked > LOOKED_PER_TICK_MAX {
-            seen_upto = jid;
-            return ControlFlow::Break(());
-        }
-        while waiting.next_if(|due| **due < jid).is_some() {}
-        if waiting.peek() != Some(&&jid) {
-            kept.push(jid);
-        }
-        ControlFlow::Continue(())
-    })?;
+            while waiting.next_if(|due| **due < jid).is_some() {}
+            if waiting.peek() != Some(&&jid) {
+                kept.push(jid);
+            }
+            ControlFlow::Continue(())
+        },
+    )?;
     if let Some(error) = wrong {
         return Err(error);
     }
@@ -127,7 +141,9 @@ mod tests {
     #[test]
     fn a_job_is_kept_for_its_time_and_at_most_one_bucket_longer() {
         let second = 1_000_000;
-        for (kept, bucket_seconds) in [(0, 1), (23, 1), (240, 10), (86_400, 3600), (30 * 86_400, 3600)] {
+        for (kept, bucket_seconds) in
+            [(0, 1), (23, 1), (240, 10), (86_400, 3600), (30 * 86_400, 3600)]
+        {
             let kept = Duration::from_secs(kept);
             assert_eq!(bucket(kept), bucket_seconds * second, "{kept:?}");
             for done in [0, 1, 17 * second + 5, 86_400 * second - 1, 86_400 * second] {

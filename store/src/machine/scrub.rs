@@ -1,8 +1,10 @@
-//! Reads every row of the truth in turn, a few with every tick, so that the chain hash ([`crate::table::chain`]) also covers what
-//! no command reads: a row that differs on one replica shows within one round.
+//! Reads every row of the truth in turn, a few with every tick, so that the chain hash
+//! ([`crate::table::chain`]) also covers what no command reads: a row that differs on one replica
+//! shows within one round.
 //!
-//! What is read depends on the state alone: every replica reads the same rows at the same entry. The position is a row of the
-//! truth. Rows that are created behind that position are read in the next round.
+//! What is read depends on the state alone: every replica reads the same rows at the same entry.
+//! The position is a row of the truth. Rows that are created behind that position are read in the
+//! next round.
 
 use super::Tx;
 use crate::error::StoreError;
@@ -11,15 +13,17 @@ use crate::table::meta;
 use crate::table::overlay::Read;
 use std::ops::ControlFlow;
 
-/// Rows that one tick reads at most: a fraction of a millisecond when they are in memory, a few when they are not.
+/// Rows that one tick reads at most: a fraction of a millisecond when they are in memory, a few
+/// when they are not.
 const ROWS_PER_TICK_MAX: usize = 256;
 
 /// Bytes after which a tick reads no further row.
 const BYTES_PER_TICK_MAX: usize = 256 * 1024;
 
-/// The tables of a round, in order. Frozen: what replicas read alike must not depend on their builds. A table that comes later
-/// is appended behind the level that brings it. Absent: what stands in memory and is compared by whatever it decides, and the
-/// rows of the table of single values, some of which belong to no entry.
+/// The tables of a round, in order. Frozen: what replicas read alike must not depend on their
+/// builds. A table that comes later is appended behind the level that brings it. Absent: what
+/// stands in memory and is compared by whatever it decides, and the rows of the table of single
+/// values, some of which belong to no entry.
 const ROUND: [Table; 17] = [
     Table::Keys,
     Table::Denied,
@@ -80,7 +84,9 @@ pub(super) fn walk(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 fn position(tx: &Tx<'_>) -> Result<(usize, Vec<u8>), StoreError> {
     let row = meta::bytes(&tx.over, meta::SCRUB)?.unwrap_or_default();
     Ok(match row.split_first() {
-        Some((place, key)) if usize::from(*place) < ROUND.len() => (usize::from(*place), key.to_vec()),
+        Some((place, key)) if usize::from(*place) < ROUND.len() => {
+            (usize::from(*place), key.to_vec())
+        }
         Some(_) | None => (0, Vec::new()),
     })
 }

@@ -1,12 +1,16 @@
 //! Replicated settings.
 
 use super::{Stop, Tx};
-use crate::command::{Effect, CommandError, Reply, SettingsCommand};
+use crate::command::{CommandError, Effect, Reply, SettingsCommand};
 use crate::table::meta;
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &SettingsCommand) -> Result<Reply, Stop> {
     let SettingsCommand::Set { name, value } = command;
-    let changed = tx.index.settings.with(name, value).map_err(|error| CommandError::Invalid(error.to_string()))?;
+    let changed = tx
+        .index
+        .settings
+        .with(name, value)
+        .map_err(|error| CommandError::Invalid(error.to_string()))?;
     if changed != tx.index.settings {
         meta::put_settings(&mut tx.over, &changed);
         tx.index.settings = changed.clone();

@@ -1,8 +1,13 @@
-//! What ends by itself: acceptance of jobs, retention of results, pending and denied keys, request ids, orphans, tokens.
+//! What ends by itself: acceptance of jobs, retention of results, pending and denied keys, request
+//! ids, orphans, tokens.
 //!
-//! Only a tick ends anything, and each tick does a bounded piece of it: what is left over is still due at the next one.
+//! Only a tick ends anything, and each tick does a bounded piece of it: what is left over is still
+//! due at the next one.
 
-use super::{REQUEST_KEPT, Stop, Tx, access, audit, enrolment, job, key, master, orphan, scrub, retention, batch};
+use super::{
+    REQUEST_KEPT, Stop, Tx, access, audit, batch, enrolment, job, key, master, orphan, retention,
+    scrub,
+};
 use crate::command::Reply;
 use crate::error::StoreError;
 use crate::index::Index;
@@ -19,7 +24,8 @@ const DUE_PER_TICK_MAX: usize = 512;
 const REQUESTS_PER_TICK_MAX: usize = 4096;
 /// Turns and rests of batch jobs that one tick ends: each costs a row or two, and an effect.
 const PLACES_PER_TICK_MAX: usize = 4096;
-/// Minions that one tick settles of jobs with which another command did not come to an end, beyond the last of its steps.
+/// Minions that one tick settles of jobs with which another command did not come to an end, beyond
+/// the last of its steps.
 const STEPPED_PER_TICK_MAX: usize = 4096;
 /// Minions that one tick settles as expired, over all jobs: each costs a row and an effect.
 const EXPIRED_PER_TICK_MAX: usize = 4096;
@@ -33,9 +39,12 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
             continue;
         }
         let Some(end) = before(tx.time, kept(tx.index, kind)) else { continue };
-        for (time, subject) in timeline::upto(&tx.over, &tx.over.horizons, kind, end, due_max(kind))? {
+        for (time, subject) in
+            timeline::upto(&tx.over, &tx.over.horizons, kind, end, due_max(kind))?
+        {
             if kind == Due::Acceptance {
-                expired += expire(tx, time, &subject, EXPIRED_PER_TICK_MAX.saturating_sub(expired))?;
+                expired +=
+                    expire(tx, time, &subject, EXPIRED_PER_TICK_MAX.saturating_sub(expired))?;
                 continue;
             }
             if kind == Due::More {
@@ -59,9 +68,10 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
 fn look_ahead(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     for kind in Due::ALL {
         let first = timeline::first(&tx.over, &tx.over.horizons, kind, 1)?;
-        tx.over
-            .horizons
-            .found(kind, first.first().map_or(LogicalTime::from_unix_micros(u64::MAX - 1), |(time, _)| *time));
+        tx.over.horizons.found(
+            kind,
+            first.first().map_or(LogicalTime::from_unix_micros(u64::MAX - 1), |(time, _)| *time),
+        );
     }
     Ok(())
 }
@@ -89,7 +99,13 @@ fn kept(index: &Index, kind: Due) -> Duration {
     let seconds = |seconds: u64| Duration::from_secs(seconds);
     match kind {
         Due::PendingKey | Due::DeniedKey => seconds(index.settings.pending_keys_seconds),
-        Due::Acceptance | Due::Token | Due::Access | Due::Session | Due::Turn | Due::Rest | Due::More => Duration::ZERO,
+        Due::Acceptance
+        | Due::Token
+        | Due::Access
+        | Due::Session
+        | Due::Turn
+        | Due::Rest
+        | Due::More => Duration::ZERO,
         Due::Retention | Due::Orphan => seconds(index.settings.keep_jobs_seconds),
         Due::Enrolment => Duration::ZERO,
         Due::Request => REQUEST_KEPT,
@@ -123,7 +139,12 @@ fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Resu
 }
 
 /// Settles up to `budget` minions of a job that have not accepted it in time; returns how many.
-fn expire(tx: &mut Tx<'_>, expires: LogicalTime, subject: &[u8], budget: usize) -> Result<usize, StoreError> {
+fn expire(
+    tx: &mut Tx<'_>,
+    expires: LogicalTime,
+    subject: &[u8],
+    budget: usize,
+) -> Result<usize, StoreError> {
     let jid = jid(subject)?;
     let Some(open) = tx.index.open.get(&jid) else {
         timeline::delete(&mut tx.over, Due::Acceptance, expires, subject);

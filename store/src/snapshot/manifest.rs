@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Most files of a snapshot: RocksDB keeps tables of 64 MiB, so this is a state of a quarter of a terabyte.
+/// Most files of a snapshot: RocksDB keeps tables of 64 MiB, so this is a state of a quarter of a
+/// terabyte.
 const FILES_MAX: usize = 4096;
 /// Longest name of a file, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -70,14 +71,18 @@ impl Manifest {
     pub fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
         let refuse = |cause: String| StoreError::Snapshot { id: String::new(), cause };
         if bytes.len() > MANIFEST_BYTES_MAX {
-            return Err(refuse(format!("its manifest has {} bytes, the limit is {MANIFEST_BYTES_MAX}", bytes.len())));
+            return Err(refuse(format!(
+                "its manifest has {} bytes, the limit is {MANIFEST_BYTES_MAX}",
+                bytes.len()
+            )));
         }
         let body = match frame::open_of("a snapshot", bytes) {
             Ok(body) => body,
             Err(error @ StoreError::Newer(_)) => return Err(error),
             Err(error) => return Err(refuse(error.finding())),
         };
-        let manifest: Self = saltern_wire::decode(body).map_err(|error| refuse(error.to_string()))?;
+        let manifest: Self =
+            saltern_wire::decode(body).map_err(|error| refuse(error.to_string()))?;
         manifest.check()?;
         Ok(manifest)
     }
@@ -87,19 +92,28 @@ impl Manifest {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.len))
     }
 
-    /// Refuses names that could lead out of the directory, and an id that does not follow from the rest.
+    /// Refuses names that could lead out of the directory, and an id that does not follow from the
+    /// rest.
     fn check(&self) -> Result<(), StoreError> {
-        let refuse = |cause: String| StoreError::Snapshot { id: self.id.chars().take(80).collect(), cause };
+        let refuse =
+            |cause: String| StoreError::Snapshot { id: self.id.chars().take(80).collect(), cause };
         if self.id != self.name() {
             return Err(refuse("its id does not follow from what it describes".into()));
         }
         if self.files.is_empty() || self.files.len() > FILES_MAX {
-            return Err(refuse(format!("it has {} files, it must have 1 to {FILES_MAX}", self.files.len())));
+            return Err(refuse(format!(
+                "it has {} files, it must have 1 to {FILES_MAX}",
+                self.files.len()
+            )));
         }
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         for file in &self.files {
             let name = &file.name;
-            if name.is_empty() || name.len() > NAME_BYTES_MAX || name.starts_with('.') || !name.bytes().all(plain) {
+            if name.is_empty()
+                || name.len() > NAME_BYTES_MAX
+                || name.starts_with('.')
+                || !name.bytes().all(plain)
+            {
                 return Err(refuse(format!("{name:?} is no name for one of its files")));
             }
         }
@@ -132,7 +146,8 @@ mod tests {
 
     fn manifest(name: &str) -> Manifest {
         let file = FileEntry { name: name.into(), len: 3, digest: [7; 32] };
-        let standing = Position { applied: 42, position: Some(vec![1]), membership: None, chain: None };
+        let standing =
+            Position { applied: 42, position: Some(vec![1]), membership: None, chain: None };
         Manifest::new(standing, vec![file])
     }
 
@@ -146,7 +161,10 @@ mod tests {
     #[test]
     fn a_description_without_a_hash_is_as_it_always_was() {
         let without = manifest("000017.sst");
-        assert!(!saltern_wire::encode(&without).windows(5).any(|word| word == b"chain"), "an older build reads it");
+        assert!(
+            !saltern_wire::encode(&without).windows(5).any(|word| word == b"chain"),
+            "an older build reads it"
+        );
         let with = Manifest { chain: Some([9; 32]), ..without.clone() };
         assert!(Manifest::decode(&with.encode()).is_err(), "the id follows from the hash as well");
         let named = Manifest { id: with.name(), ..with };

@@ -1,12 +1,13 @@
-//! The receiving side: pieces come in order within each file, what is on the disk counts, and nothing becomes a snapshot
-//! before every digest fits.
+//! The receiving side: pieces come in order within each file, what is on the disk counts, and
+//! nothing becomes a snapshot before every digest fits.
 
 use super::{MANIFEST, Manifest, RECEIVING, Snapshot, Snapshots, manifest};
 use crate::error::StoreError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// A snapshot on its way in. Dropping it keeps what has come; [`Snapshots::receive`] goes on from there.
+/// A snapshot on its way in. Dropping it keeps what has come; [`Snapshots::receive`] goes on from
+/// there.
 pub struct Receiving {
     snapshots: Snapshots,
     manifest: Manifest,
@@ -63,8 +64,8 @@ impl Receiving {
         Ok(missing)
     }
 
-    /// Adds a piece to a file. It must begin where the file ends so far and not go beyond the file's length; a piece that
-    /// is here already is taken as done.
+    /// Adds a piece to a file. It must begin where the file ends so far and not go beyond the
+    /// file's length; a piece that is here already is taken as done.
     pub fn write_chunk(&self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let entry = self.manifest.files.iter().find(|entry| entry.name == file);
         let entry = entry.ok_or_else(|| self.refuse(format!("it has no file {file:?}")))?;
@@ -74,19 +75,24 @@ impl Receiving {
         let here = self.snapshots.engine().file_len(&path)?.unwrap_or(0);
         let end = offset.saturating_add(bytes.len() as u64);
         if end > entry.len {
-            return Err(self.refuse(format!("a piece of {file} ends at {end}, the file has {} bytes", entry.len)));
+            return Err(self.refuse(format!(
+                "a piece of {file} ends at {end}, the file has {} bytes",
+                entry.len
+            )));
         }
         if end <= here && !bytes.is_empty() {
             return Ok(());
         }
         if offset != here {
-            return Err(self.refuse(format!("a piece of {file} begins at {offset}, expected {here}")));
+            return Err(
+                self.refuse(format!("a piece of {file} begins at {offset}, expected {here}"))
+            );
         }
         self.snapshots.engine().append_file(&path, bytes)
     }
 
-    /// Checks every digest, makes everything durable and the received snapshot the current one. A file whose digest does
-    /// not fit is removed, so that it is missing again.
+    /// Checks every digest, makes everything durable and the received snapshot the current one. A
+    /// file whose digest does not fit is removed, so that it is missing again.
     pub fn finish(&self) -> Result<Snapshot, StoreError> {
         if let Some(piece) = self.missing()?.first() {
             return Err(self.refuse(format!("{} bytes of {} are missing", piece.len, piece.file)));
@@ -97,9 +103,10 @@ impl Receiving {
             let (len, digest) = super::digest(engine, &path)?;
             if (len, digest) != (entry.len, entry.digest) {
                 engine.remove(&path)?;
-                return Err(
-                    self.refuse(format!("the file {} does not fit its digest; it is received anew", entry.name))
-                );
+                return Err(self.refuse(format!(
+                    "the file {} does not fit its digest; it is received anew",
+                    entry.name
+                )));
             }
             engine.sync_file(&path)?;
         }
@@ -114,9 +121,10 @@ impl Receiving {
     }
 }
 
-/// Takes over what `manifest` names and this machine has: pieces of other receptions, which are given up now, and files of
-/// snapshots that came before. A master makes its snapshots from tables that never change, so that a newer one shares most
-/// files with the one before it. Digests are checked in the end, whatever came from where.
+/// Takes over what `manifest` names and this machine has: pieces of other receptions, which are
+/// given up now, and files of snapshots that came before. A master makes its snapshots from tables
+/// that never change, so that a newer one shares most files with the one before it. Digests are
+/// checked in the end, whatever came from where.
 fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(), StoreError> {
     let engine = snapshots.engine();
     let mut lacking = BTreeMap::new();
@@ -125,7 +133,8 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
             lacking.insert((entry.digest, entry.len), entry.name.as_str());
         }
     }
-    let kept: Vec<Manifest> = snapshots.shared.kept.lock().iter().map(|kept| kept.manifest.clone()).collect();
+    let kept: Vec<Manifest> =
+        snapshots.shared.kept.lock().iter().map(|kept| kept.manifest.clone()).collect();
     for other in kept {
         let _held = snapshots.hold(&other.id);
         for entry in &other.files {
@@ -141,7 +150,9 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
         }
     }
     for name in engine.list(&snapshots.shared.dir)? {
-        let Some(other) = name.strip_suffix(MANIFEST).filter(|id| id.starts_with(RECEIVING)) else { continue };
+        let Some(other) = name.strip_suffix(MANIFEST).filter(|id| id.starts_with(RECEIVING)) else {
+            continue;
+        };
         let from = snapshots.path(other);
         if from == dir {
             continue;

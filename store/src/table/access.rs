@@ -1,4 +1,5 @@
-//! Tokens of the operators' API. They share a table with join tokens and are told apart by the length of their keys.
+//! Tokens of the operators' API. They share a table with join tokens and are told apart by the
+//! length of their keys.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -49,7 +50,12 @@ pub(crate) fn delete(over: &mut Overlay, id: TokenId) {
 
 /// Every token by its id.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, AccessRow)>, StoreError> {
-    let rows = read.scan(Table::Tokens, &Span::prefix(super::key(&[&[LETTER]])), Direction::Forward, usize::MAX)?;
+    let rows = read.scan(
+        Table::Tokens,
+        &Span::prefix(super::key(&[&[LETTER]])),
+        Direction::Forward,
+        usize::MAX,
+    )?;
     let rows = rows.iter().filter(|(key, _)| is_subject(super::subject(key)));
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let id = parse_id(super::subject(key).get(1..).unwrap_or_default())?;

@@ -1,4 +1,5 @@
-//! Audit entries, by number. They share a table with first answers to requests and are told apart by the length of their keys.
+//! Audit entries, by number. They share a table with first answers to requests and are told apart
+//! by the length of their keys.
 
 use super::meta;
 use crate::error::StoreError;

@@ -5,13 +5,15 @@
 //!   hash of entry n - 1 ─────────┴─▶ BLAKE3 ─▶ hash of entry n ── every 10,000 entries, and at every tick ─▶ a check
 //! ```
 //!
-//! Two replicas that have applied the same entries have the same hash, or one of them is not what its entries say: a wrong row
-//! that any later command read, a defect of a machine, or builds that do not agree. What no command reads is read by the
-//! scrub ([`crate::machine`]'s ticks): so many rows a tick, in turn, go into the hash as well.
+//! Two replicas that have applied the same entries have the same hash, or one of them is not what
+//! its entries say: a wrong row that any later command read, a defect of a machine, or builds that
+//! do not agree. What no command reads is read by the scrub ([`crate::machine`]'s ticks): so many
+//! rows a tick, in turn, go into the hash as well.
 //!
-//! **Invariants.** How entries are grouped into calls does not show. The hash begins with the first entry.
-//! It stands in the state, in its snapshots and in what describes them, so that a replica that comes
-//! back goes on where the others are. Checks are kept for a while: a lagging replica still has one that the others have.
+//! **Invariants.** How entries are grouped into calls does not show. The hash begins with the first
+//! entry. It stands in the state, in its snapshots and in what describes them, so that a replica
+//! that comes back goes on where the others are. Checks are kept for a while: a lagging replica
+//! still has one that the others have.
 //!
 //! **It refuses** to decide who is wrong: that needs the other replicas.
 
@@ -25,11 +27,12 @@ use std::sync::Arc;
 /// Entries between two checks, ticks aside.
 const CHECK_EVERY: u64 = 10_000;
 
-/// Checks that are kept: as many ticks as fit into half a minute while jobs are open, which is longer than a replica that is
-/// still counted lags. An idle cluster ticks once a minute.
+/// Checks that are kept: as many ticks as fit into half a minute while jobs are open, which is
+/// longer than a replica that is still counted lags. An idle cluster ticks once a minute.
 const CHECKS_MAX: usize = 32;
 
-/// Bytes of changes that are put together before they are hashed: small ones cost as little as large ones then.
+/// Bytes of changes that are put together before they are hashed: small ones cost as little as
+/// large ones then.
 const GATHER_BYTES: usize = 64 * 1024;
 
 /// Bytes of a check in its row: the entry's index and the beginning of the hash there.
@@ -59,8 +62,8 @@ impl Chain {
     /// Reads where it stands.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
         let wrong = |what: &str| StoreError::corrupt("the state's chain hash", what);
-        let hash =
-            meta::bytes(kv, meta::CHAIN)?.map(|row| row.try_into().map_err(|_| wrong("it does not have 32 bytes")));
+        let hash = meta::bytes(kv, meta::CHAIN)?
+            .map(|row| row.try_into().map_err(|_| wrong("it does not have 32 bytes")));
         let checks = meta::bytes(kv, meta::CHECKS)?.map(|row| parse_checks(&row)).transpose()?;
         Ok(Self { hash: hash.transpose()?, checks: checks.unwrap_or_default(), unwritten: false })
     }
@@ -85,8 +88,12 @@ impl Chain {
         let Some(hash) = self.hash else { return };
         meta::put_bytes(over, meta::CHAIN, &hash);
         if std::mem::take(&mut self.unwritten) {
-            let row: Vec<u8> =
-                self.checks.iter().flat_map(|check| [check.index, check.hash]).flat_map(u64::to_be_bytes).collect();
+            let row: Vec<u8> = self
+                .checks
+                .iter()
+                .flat_map(|check| [check.index, check.hash])
+                .flat_map(u64::to_be_bytes)
+                .collect();
             meta::put_bytes(over, meta::CHECKS, &row);
         }
     }
@@ -96,7 +103,10 @@ impl Chain {
 pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<Check>, StoreError> {
     let (checks, rest) = row.as_chunks::<CHECK_BYTES>();
     if !rest.is_empty() {
-        return Err(StoreError::corrupt("the checks of the chain hash", format!("they have {} bytes", row.len())));
+        return Err(StoreError::corrupt(
+            "the checks of the chain hash",
+            format!("they have {} bytes", row.len()),
+        ));
     }
     let parse = |check: &[u8; CHECK_BYTES]| {
         let number = u128::from_be_bytes(*check);

@@ -1,4 +1,5 @@
-//! Whether a row is one that this build can read: its key has its shape, its value decodes, and the two agree.
+//! Whether a row is one that this build can read: its key has its shape, its value decodes, and the
+//! two agree.
 
 use super::access::{self, AccessRow};
 use super::enrolment::{self, EnrolmentRow};
@@ -35,41 +36,63 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
     let about = subject(row_key);
     match table {
         Table::Meta => meta::check(about, row),
-        Table::Keys => decode::<KeyRow>(table, row).and_then(|found| same_key(table, row_key, &found.key())),
-        Table::Denied => decode::<KeyRow>(table, row).and_then(|found| same_key(table, row_key, &found.denied_key())),
+        Table::Keys => {
+            decode::<KeyRow>(table, row).and_then(|found| same_key(table, row_key, &found.key()))
+        }
+        Table::Denied => decode::<KeyRow>(table, row)
+            .and_then(|found| same_key(table, row_key, &found.denied_key())),
         Table::Minions => sized::<MinionRow>(table, about, ORDINAL, row),
         Table::Facts => sized::<FactsRow>(table, about, ORDINAL, row),
         Table::Jobs => {
             let jid = job::jid_of(table, row_key)?;
             let found = decode::<JobRow>(table, row)?;
-            let job = found.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
+            let job = found
+                .job
+                .peek()
+                .map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
             same_key(table, row_key, &key(&[&job.jid.to_bytes()]))
         }
-        Table::OpenJobs => job::jid_of(table, row_key).and_then(|_| job::parse_stand(row).map(drop)),
+        Table::OpenJobs => {
+            job::jid_of(table, row_key).and_then(|_| job::parse_stand(row).map(drop))
+        }
         Table::JobEnds => sized::<EndRow>(table, about, JID, row),
-        Table::Progress => length(table, about, JID + ORDINAL).and_then(|()| job::parse_progress(row).map(drop)),
+        Table::Progress => {
+            length(table, about, JID + ORDINAL).and_then(|()| job::parse_progress(row).map(drop))
+        }
         Table::Returns => sized::<ReturnRow>(table, about, JID + ORDINAL, row),
         Table::Parts if about.len() == JID + ORDINAL => decode::<AssemblyRow>(table, row).map(drop),
         // A piece is the minion's bytes: its digest is checked when the pieces are put together.
         Table::Parts => length(table, about, JID + ORDINAL + PART),
-        Table::Conflicts | Table::Orphans => sized::<ReturnRow>(table, about, JID + ORDINAL + DIGEST + PART, row),
+        Table::Conflicts | Table::Orphans => {
+            sized::<ReturnRow>(table, about, JID + ORDINAL + DIGEST + PART, row)
+        }
         Table::Mine => match about.get(ORDINAL..).map(std::str::from_utf8) {
             Some(Ok(_)) => decode::<MineRow>(table, row).map(drop),
             Some(Err(_)) | None => Err(bad_key(table)),
         },
         Table::Pillar => super::pillar::check(about, row),
         Table::Masters => sized::<MasterRow>(table, about, 8, row),
-        Table::Tokens if enrolment::is_subject(about) => decode::<EnrolmentRow>(table, row).map(drop),
+        Table::Tokens if enrolment::is_subject(about) => {
+            decode::<EnrolmentRow>(table, row).map(drop)
+        }
         Table::Tokens if access::is_subject(about) => decode::<AccessRow>(table, row).map(drop),
         Table::Tokens => sized::<TokenRow>(table, about, DIGEST, row),
-        Table::Requests if about.len() == audit::SUBJECT_BYTES => decode::<AuditEntry>(table, row).map(drop),
+        Table::Requests if about.len() == audit::SUBJECT_BYTES => {
+            decode::<AuditEntry>(table, row).map(drop)
+        }
         Table::Requests => sized::<RequestRow>(table, about, 16, row),
         Table::Timeline => match about.first() {
-            Some(code) if about.len() >= 9 && Due::ALL.iter().any(|due| due.code() == *code) => empty(table, row),
+            Some(code) if about.len() >= 9 && Due::ALL.iter().any(|due| due.code() == *code) => {
+                empty(table, row)
+            }
             Some(_) | None => Err(bad_key(table)),
         },
-        Table::Environments => same_key(table, row_key, &decode::<EnvironmentRow>(table, row)?.key()),
-        Table::Log | Table::LogMeta => Err(StoreError::corrupt("a state", "it has a table of a log")),
+        Table::Environments => {
+            same_key(table, row_key, &decode::<EnvironmentRow>(table, row)?.key())
+        }
+        Table::Log | Table::LogMeta => {
+            Err(StoreError::corrupt("a state", "it has a table of a log"))
+        }
     }
 }
 
@@ -85,8 +108,12 @@ fn length(table: Table, about: &[u8], len: usize) -> Result<(), StoreError> {
 
 fn empty(table: Table, row: &[u8]) -> Result<(), StoreError> {
     let bytes = row.len();
-    let filled =
-        || StoreError::corrupt(format!("a row of the table {}", table.name()), format!("it has {bytes} bytes"));
+    let filled = || {
+        StoreError::corrupt(
+            format!("a row of the table {}", table.name()),
+            format!("it has {bytes} bytes"),
+        )
+    };
     if row.is_empty() { Ok(()) } else { Err(filled()) }
 }
 

@@ -1,4 +1,5 @@
-//! What lets new minions in. The rows share a table with the other tokens, under a letter of their own.
+//! What lets new minions in. The rows share a table with the other tokens, under a letter of their
+//! own.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -35,9 +36,15 @@ pub(crate) fn delete(over: &mut Overlay, id: TokenId) {
 }
 
 pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {
-    let rows = read.scan(Table::Tokens, &Span::prefix(super::key(&[&[LETTER]])), Direction::Forward, usize::MAX)?;
+    let rows = read.scan(
+        Table::Tokens,
+        &Span::prefix(super::key(&[&[LETTER]])),
+        Direction::Forward,
+        usize::MAX,
+    )?;
     let rows = rows.iter().filter(|(key, _)| is_subject(super::subject(key)));
-    rows.map(|(_, row)| super::decode(Table::Tokens, row).map(|EnrolmentRow(enrolment)| enrolment)).collect()
+    rows.map(|(_, row)| super::decode(Table::Tokens, row).map(|EnrolmentRow(enrolment)| enrolment))
+        .collect()
 }
 
 fn key(id: TokenId) -> Key {

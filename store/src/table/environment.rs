@@ -18,7 +18,8 @@ pub(crate) struct EnvironmentRow {
     pub(crate) name: Environment,
     /// The environment is gone; the row stays while open work names one of its revisions.
     pub(crate) removed: bool,
-    /// The name of the token that added it, unless that was an admin's. It counts toward that token's share.
+    /// The name of the token that added it, unless that was an admin's. It counts toward that
+    /// token's share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) creator: Option<String>,
     /// Newest first. Never empty in the table.

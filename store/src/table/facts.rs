@@ -1,4 +1,5 @@
-//! What minions say about themselves: grains, version, incarnation. By ordinal, so that a minion that enrols anew starts empty.
+//! What minions say about themselves: grains, version, incarnation. By ordinal, so that a minion
+//! that enrols anew starts empty.
 
 use crate::error::StoreError;
 use crate::kv::{Key, Table};

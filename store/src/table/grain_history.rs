@@ -1,6 +1,7 @@
 //! The last changes to a minion's grains, from which its grains at an earlier time are worked out.
 //!
-//! The history is a part of the minion's row of facts, and is bounded because every target by grains reads that row.
+//! The history is a part of the minion's row of facts, and is bounded because every target by
+//! grains reads that row.
 
 use saltern_wire::{LogicalTime, Map};
 use serde::{Deserialize, Serialize};
@@ -36,22 +37,27 @@ impl GrainHistory {
         Self { since, changes: Vec::new() }
     }
 
-    /// Records that the grains `old` became `new`, and forgets the oldest changes beyond the bounds.
+    /// Records that the grains `old` became `new`, and forgets the oldest changes beyond the
+    /// bounds.
     pub(crate) fn record(&mut self, at: LogicalTime, old: &Map, new: &Map) {
         let changed = old.iter().filter(|(name, value)| new.get(*name) != Some(*value));
         let former: Map = changed.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let added: Vec<String> = new.keys().filter(|name| !old.contains_key(*name)).cloned().collect();
+        let added: Vec<String> =
+            new.keys().filter(|name| !old.contains_key(*name)).cloned().collect();
         if former.is_empty() && added.is_empty() {
             return;
         }
 
         self.changes.push(Change { at, former, added });
-        while self.changes.len() > CHANGES_MAX || self.changes.iter().map(Change::bytes).sum::<usize>() > BYTES_MAX {
+        while self.changes.len() > CHANGES_MAX
+            || self.changes.iter().map(Change::bytes).sum::<usize>() > BYTES_MAX
+        {
             self.since = self.changes.remove(0).at;
         }
     }
 
-    /// Returns the grains at `time`, given the `current` ones. Returns `None` if the history does not reach back that far.
+    /// Returns the grains at `time`, given the `current` ones. Returns `None` if the history does
+    /// not reach back that far.
     pub(crate) fn at(self, time: LogicalTime, current: Map) -> Option<Map> {
         if time < self.since {
             return None;

@@ -1,14 +1,15 @@
-//! Jobs as they were opened, which of them are open, how the others ended, and where each minion stands.
+//! Jobs as they were opened, which of them are open, how the others ended, and where each minion
+//! stands.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
+use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
-use saltern_wire::batch::{EndReason, BatchPolicy, JobStatus};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
@@ -50,8 +51,8 @@ impl Encoded for JobRow {
     const KIND: u8 = 63;
 }
 
-/// What was decided about an open job since it was opened. No row of its own: it stands beside the jid in the table of open
-/// jobs, and nothing stands there while nothing was decided.
+/// What was decided about an open job since it was opened. No row of its own: it stands beside the
+/// jid in the table of open jobs, and nothing stands there while nothing was decided.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StandRow {
     pub(crate) stand: JobStatus,
@@ -89,7 +90,8 @@ fn key(jid: JobId) -> Key {
 
 /// The jid at the beginning of a key.
 pub(crate) fn jid_of(table: Table, key: &[u8]) -> Result<JobId, StoreError> {
-    let (digits, _) = super::subject(key).split_first_chunk::<16>().ok_or_else(|| super::bad_key(table))?;
+    let (digits, _) =
+        super::subject(key).split_first_chunk::<16>().ok_or_else(|| super::bad_key(table))?;
     JobId::from_bytes(*digits).map_err(|_| super::bad_key(table))
 }
 
@@ -110,13 +112,21 @@ pub(crate) fn put(over: &mut Overlay, jid: JobId, row: &JobRow) {
 
 /// Notes what was decided about an open job.
 pub(crate) fn put_stand(over: &mut Overlay, jid: JobId, stand: JobStatus) {
-    let row = if stand == JobStatus::default() { Vec::new() } else { saltern_wire::encode(&StandRow { stand }) };
+    let row = if stand == JobStatus::default() {
+        Vec::new()
+    } else {
+        saltern_wire::encode(&StandRow { stand })
+    };
     over.put(Table::OpenJobs, key(jid), row);
 }
 
 /// What was decided about an open job, from its row.
 pub(crate) fn parse_stand(row: &[u8]) -> Result<JobStatus, StoreError> {
-    if row.is_empty() { Ok(JobStatus::default()) } else { Ok(super::decode::<StandRow>(Table::OpenJobs, row)?.stand) }
+    if row.is_empty() {
+        Ok(JobStatus::default())
+    } else {
+        Ok(super::decode::<StandRow>(Table::OpenJobs, row)?.stand)
+    }
 }
 
 /// Jobs below `before`, newest first.
@@ -130,7 +140,9 @@ pub(crate) fn newest(
         None => Span::prefix(super::key(&[])),
     };
     let rows = read.scan(Table::Jobs, &span, Direction::Backward, limit)?;
-    rows.iter().map(|(key, row)| Ok((jid_of(Table::Jobs, key)?, super::decode(Table::Jobs, row)?))).collect()
+    rows.iter()
+        .map(|(key, row)| Ok((jid_of(Table::Jobs, key)?, super::decode(Table::Jobs, row)?)))
+        .collect()
 }
 
 /// Open jobs in order, with what was decided about them.
@@ -148,12 +160,14 @@ pub(crate) fn put_end(over: &mut Overlay, jid: JobId, row: EndRow) {
     over.put(Table::JobEnds, key(jid), saltern_wire::encode(&row));
 }
 
-/// Everything that stands under the jids from `first` to `last`, in any table whose keys begin with one.
+/// Everything that stands under the jids from `first` to `last`, in any table whose keys begin with
+/// one.
 pub(crate) fn span(first: JobId, last: JobId) -> Span {
     Span { start: key(first).into(), end: Span::prefix(key(last)).end }
 }
 
-/// Removes every job from `first` to `last`, all of which are done, with all that was recorded for them.
+/// Removes every job from `first` to `last`, all of which are done, with all that was recorded for
+/// them.
 pub(crate) fn purge_run(over: &mut Overlay, first: JobId, last: JobId) {
     for table in UNDER_JID {
         over.delete_range(table, span(first, last));
@@ -184,15 +198,27 @@ pub(crate) fn put_progress(over: &mut Overlay, jid: JobId, ordinal: Ordinal, row
     over.put(Table::Progress, super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]), value);
 }
 
-pub(crate) fn progress(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Option<ProgressRow>, StoreError> {
-    let row = read.get(Table::Progress, &super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]))?;
+pub(crate) fn progress(
+    read: &impl Read,
+    jid: JobId,
+    ordinal: Ordinal,
+) -> Result<Option<ProgressRow>, StoreError> {
+    let row =
+        read.get(Table::Progress, &super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]))?;
     row.map(|row| parse_progress(&row)).transpose()
 }
 
-/// Every minion of the job that has a row, by ordinal. The others wait, or are held if the job is a batch job.
-pub(crate) fn progress_of(read: &impl Read, jid: JobId) -> Result<Vec<(Ordinal, ProgressRow)>, StoreError> {
-    let rows = read.scan(Table::Progress, &Span::prefix(key(jid)), Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(key, row)| Ok((ordinal_of(Table::Progress, key)?, parse_progress(row)?))).collect()
+/// Every minion of the job that has a row, by ordinal. The others wait, or are held if the job is a
+/// batch job.
+pub(crate) fn progress_of(
+    read: &impl Read,
+    jid: JobId,
+) -> Result<Vec<(Ordinal, ProgressRow)>, StoreError> {
+    let rows =
+        read.scan(Table::Progress, &Span::prefix(key(jid)), Direction::Forward, usize::MAX)?;
+    rows.iter()
+        .map(|(key, row)| Ok((ordinal_of(Table::Progress, key)?, parse_progress(row)?)))
+        .collect()
 }
 
 pub(crate) fn parse_progress(row: &[u8]) -> Result<ProgressRow, StoreError> {
@@ -203,7 +229,8 @@ pub(crate) fn parse_progress(row: &[u8]) -> Result<ProgressRow, StoreError> {
     Ok(ProgressRow { progress, since: LogicalTime::from_unix_micros(since) })
 }
 
-/// Persisted: append only. The absence of a row is waiting, and held in a batch job; there, waiting is written.
+/// Persisted: append only. The absence of a row is waiting, and held in a batch job; there, waiting
+/// is written.
 fn code(progress: Progress) -> u8 {
     match progress {
         Progress::Waiting => 0,
@@ -255,10 +282,22 @@ mod tests {
     #[test]
     fn progress_codes_are_frozen() {
         use Progress::{
-            Accepted, Cancelled, Expired, Failed, Held, Interrupted, Killed, Returned, Skipped, Unreachable, Waiting,
+            Accepted, Cancelled, Expired, Failed, Held, Interrupted, Killed, Returned, Skipped,
+            Unreachable, Waiting,
         };
-        let frozen =
-            [Waiting, Accepted, Returned, Failed, Interrupted, Expired, Unreachable, Cancelled, Held, Skipped, Killed];
+        let frozen = [
+            Waiting,
+            Accepted,
+            Returned,
+            Failed,
+            Interrupted,
+            Expired,
+            Unreachable,
+            Cancelled,
+            Held,
+            Skipped,
+            Killed,
+        ];
         for (number, progress) in (0u8..).zip(frozen) {
             assert_eq!((code(progress), decode_progress(number)), (number, Some(progress)));
         }

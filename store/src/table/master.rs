@@ -18,7 +18,8 @@ pub(crate) struct MasterRow {
     /// The master whose place it takes, if it had lost its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaces: Option<MasterId>,
-    /// BLAKE3 of the join token that it came with. `None`: it bootstrapped the cluster, or came back without a token.
+    /// BLAKE3 of the join token that it came with. `None`: it bootstrapped the cluster, or came
+    /// back without a token.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "serde_bytes")]
     pub(crate) token: Option<[u8; 32]>,
 }

@@ -100,7 +100,9 @@ impl Encoded for PlanRow {
 pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
     let name = std::str::from_utf8(name).map_err(|_| super::bad_key(Table::Meta))?;
     match name {
-        APPLIED | TIME | NEXT_ORDINAL | NEXT_MASTER | ORPHANS_BYTES | LEVEL => parse_number(name, row).map(drop),
+        APPLIED | TIME | NEXT_ORDINAL | NEXT_MASTER | ORPHANS_BYTES | LEVEL => {
+            parse_number(name, row).map(drop)
+        }
         // The caller of apply encodes these two and decodes them.
         POSITION | MEMBERSHIP => Ok(()),
         CHAIN if row.len() == 32 => Ok(()),
@@ -126,7 +128,9 @@ fn parse_number(name: &str, row: &[u8]) -> Result<u64, StoreError> {
 }
 
 fn parse_jid(row: &[u8]) -> Result<JobId, StoreError> {
-    let digits = row.try_into().map_err(|_| StoreError::corrupt("the newest jid", "it does not have 16 bytes"))?;
+    let digits = row
+        .try_into()
+        .map_err(|_| StoreError::corrupt("the newest jid", "it does not have 16 bytes"))?;
     JobId::from_bytes(digits).map_err(|error| StoreError::corrupt("the newest jid", error))
 }
 
@@ -178,7 +182,11 @@ pub(crate) fn master_list(read: &impl Read) -> Result<Option<Signed<MasterList>>
 }
 
 pub(crate) fn put_master_list(over: &mut Overlay, master_list: &Signed<MasterList>) {
-    over.put(Table::Meta, key(MASTER_LIST), saltern_wire::encode(&MasterListRow(master_list.clone())));
+    over.put(
+        Table::Meta,
+        key(MASTER_LIST),
+        saltern_wire::encode(&MasterListRow(master_list.clone())),
+    );
 }
 
 /// The state secret's number; 0 and nothing wanted in a cluster that never changed it.

@@ -24,12 +24,20 @@ fn key(ordinal: Ordinal, function: &str) -> Key {
     super::key(&[&ordinal.0.to_be_bytes(), function.as_bytes()])
 }
 
-pub(crate) fn get(read: &impl Read, ordinal: Ordinal, function: &str) -> Result<Option<MineRow>, StoreError> {
+pub(crate) fn get(
+    read: &impl Read,
+    ordinal: Ordinal,
+    function: &str,
+) -> Result<Option<MineRow>, StoreError> {
     super::get(read, Table::Mine, &key(ordinal, function))
 }
 
 /// The stamp of the newest report, without building its value.
-pub(crate) fn stamp(read: &impl Read, ordinal: Ordinal, function: &str) -> Result<Option<MineStamp>, StoreError> {
+pub(crate) fn stamp(
+    read: &impl Read,
+    ordinal: Ordinal,
+    function: &str,
+) -> Result<Option<MineStamp>, StoreError> {
     #[derive(Serialize, Deserialize)]
     struct Stamped {
         stamp: MineStamp,

@@ -1,4 +1,5 @@
-//! The names behind ordinals. Kept for ever: returns name their minions by ordinal and outlive the keys.
+//! The names behind ordinals. Kept for ever: returns name their minions by ordinal and outlive the
+//! keys.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};

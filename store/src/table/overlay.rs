@@ -1,4 +1,5 @@
-//! Changes that are not written yet, over the instance they will be written to: later commands of one call see earlier ones.
+//! Changes that are not written yet, over the instance they will be written to: later commands of
+//! one call see earlier ones.
 
 use crate::error::StoreError;
 use crate::kv::{Batch, Direction, Key, Kv, Row, Span, Table, Visit};
@@ -14,10 +15,22 @@ pub(crate) trait Read {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Calls `visit` with each row of `span`.
-    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError>;
+    fn visit(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError>;
 
     /// Up to `limit` rows of `span`.
-    fn scan(&self, table: Table, span: &Span, direction: Direction, limit: usize) -> Result<Vec<Row>, StoreError> {
+    fn scan(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Vec<Row>, StoreError> {
         let mut rows = Vec::new();
         if limit == 0 {
             return Ok(rows);
@@ -35,12 +48,19 @@ impl Read for Arc<dyn Kv> {
         self.as_ref().get(table, key)
     }
 
-    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn visit(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
         self.as_ref().visit(table, span, direction, visit)
     }
 }
 
-/// The changes of one call of apply. What it becomes in the end depends only on the changes, not on their order in time.
+/// The changes of one call of apply. What it becomes in the end depends only on the changes, not on
+/// their order in time.
 pub(crate) struct Overlay {
     base: Arc<dyn Kv>,
     /// What the current entry has changed so far.
@@ -99,7 +119,8 @@ impl Overlay {
         self.cleared.iter().any(|(found, span)| *found == table && span.contains(key))
     }
 
-    /// Our own rows of `span`, in `direction`, as far as they are asked for: there may be thousands, and one is looked for.
+    /// Our own rows of `span`, in `direction`, as far as they are asked for: there may be
+    /// thousands, and one is looked for.
     fn own<'a>(
         &'a self,
         table: Table,
@@ -132,7 +153,13 @@ impl Read for Overlay {
         self.base.get(table, key)
     }
 
-    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn visit(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
         let mut own = self.own(table, span, direction).peekable();
         let mut flow = ControlFlow::Continue(());
         self.base.visit(table, span, direction, &mut |key, value| {
@@ -203,8 +230,12 @@ mod tests {
         assert_eq!(keys(&over, &Span::between([4], [9]), Direction::Backward), [7, 5, 4]);
         assert_eq!(over.get(Table::Meta, &[7]).expect("memory"), Some(vec![70]));
         assert_eq!(over.get(Table::Meta, &[8]).expect("memory"), None);
-        let expect = over.scan(Table::Meta, &Span::all(), Direction::Forward, usize::MAX).expect("memory");
+        let expect =
+            over.scan(Table::Meta, &Span::all(), Direction::Forward, usize::MAX).expect("memory");
         kv.write(over.into_batch()).expect("writes");
-        assert_eq!(kv.scan(Table::Meta, &Span::all(), Direction::Forward, 99).expect("memory"), expect);
+        assert_eq!(
+            kv.scan(Table::Meta, &Span::all(), Direction::Forward, 99).expect("memory"),
+            expect
+        );
     }
 }

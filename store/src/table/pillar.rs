@@ -1,4 +1,5 @@
-//! Labels by ordinal, so that a machine that enrols under a former id inherits none; secrets by name; and when secrets last changed.
+//! Labels by ordinal, so that a machine that enrols under a former id inherits none; secrets by
+//! name; and when secrets last changed.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -46,13 +47,21 @@ pub(crate) fn labels(read: &impl Read, ordinal: Ordinal) -> Result<Labels, Store
     Ok(labels_if_any(read, ordinal)?.unwrap_or_default())
 }
 
-pub(crate) fn labels_if_any(read: &impl Read, ordinal: Ordinal) -> Result<Option<Labels>, StoreError> {
-    let row: Option<LabelsRow> = super::get(read, Table::Pillar, &key(LABELS, &ordinal.0.to_be_bytes()))?;
+pub(crate) fn labels_if_any(
+    read: &impl Read,
+    ordinal: Ordinal,
+) -> Result<Option<Labels>, StoreError> {
+    let row: Option<LabelsRow> =
+        super::get(read, Table::Pillar, &key(LABELS, &ordinal.0.to_be_bytes()))?;
     Ok(row.map(|row| row.0))
 }
 
 pub(crate) fn put_labels(over: &mut Overlay, ordinal: Ordinal, labels: Labels) {
-    over.put(Table::Pillar, key(LABELS, &ordinal.0.to_be_bytes()), saltern_wire::encode(&LabelsRow(labels)));
+    over.put(
+        Table::Pillar,
+        key(LABELS, &ordinal.0.to_be_bytes()),
+        saltern_wire::encode(&LabelsRow(labels)),
+    );
 }
 
 pub(crate) fn delete_labels(over: &mut Overlay, ordinal: Ordinal) {
@@ -65,14 +74,22 @@ pub(crate) fn secret(read: &impl Read, name: &str) -> Result<Option<SealedSecret
 
 /// All secrets, by name.
 pub(crate) fn secrets(read: &impl Read) -> Result<Vec<SealedSecret>, StoreError> {
-    let rows = read.scan(Table::Pillar, &Span::prefix(key(SECRET, &[])), Direction::Forward, usize::MAX)?;
+    let rows =
+        read.scan(Table::Pillar, &Span::prefix(key(SECRET, &[])), Direction::Forward, usize::MAX)?;
     rows.iter().map(|(_, row)| super::decode(Table::Pillar, row)).collect()
 }
 
 /// Writes or deletes a secret.
-pub(crate) fn put_secret(over: &mut Overlay, name: &str, secret: Option<&SealedSecret>, time: LogicalTime) {
+pub(crate) fn put_secret(
+    over: &mut Overlay,
+    name: &str,
+    secret: Option<&SealedSecret>,
+    time: LogicalTime,
+) {
     match secret {
-        Some(secret) => over.put(Table::Pillar, key(SECRET, name.as_bytes()), saltern_wire::encode(secret)),
+        Some(secret) => {
+            over.put(Table::Pillar, key(SECRET, name.as_bytes()), saltern_wire::encode(secret))
+        }
         None => over.delete(Table::Pillar, key(SECRET, name.as_bytes())),
     }
     over.put(Table::Pillar, key(CHANGED, &[]), saltern_wire::encode(&ChangedRow(time)));

@@ -32,9 +32,11 @@ impl Encoded for RequestRow {
     const KIND: u8 = 71;
 }
 
-/// Returns the first answer under this id. If that answered a different request, the row holds a refusal instead.
+/// Returns the first answer under this id. If that answered a different request, the row holds a
+/// refusal instead.
 pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<RequestRow>, StoreError> {
-    let mut found: Option<RequestRow> = super::get(read, Table::Requests, &super::key(&[request.as_bytes()]))?;
+    let mut found: Option<RequestRow> =
+        super::get(read, Table::Requests, &super::key(&[request.as_bytes()]))?;
     if let Some(row) = &mut found
         && row.digest != request.digest()
     {

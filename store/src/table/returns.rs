@@ -1,4 +1,5 @@
-//! What minions returned: whole answers, pieces of long ones, answers that contradict the first, answers to unknown jobs.
+//! What minions returned: whole answers, pieces of long ones, answers that contradict the first,
+//! answers to unknown jobs.
 
 use super::timeline::{self, Due};
 use crate::error::StoreError;
@@ -20,7 +21,8 @@ pub(crate) struct ReturnRow {
     /// BLAKE3 of the answer as the minion sent it.
     #[serde(with = "serde_bytes")]
     pub(crate) digest: [u8; 32],
-    /// How many parts it came in. More than one: the pieces stand in the table of parts and `body` is empty.
+    /// How many parts it came in. More than one: the pieces stand in the table of parts and `body`
+    /// is empty.
     pub(crate) parts: u16,
     #[serde(with = "serde_bytes")]
     pub(crate) body: Vec<u8>,
@@ -61,7 +63,11 @@ pub(crate) fn piece_subject(jid: JobId, ordinal: Ordinal, digest: &[u8; 32], par
     [jid.to_bytes().as_slice(), &ordinal.0.to_be_bytes(), digest, &part.to_be_bytes()].concat()
 }
 
-pub(crate) fn get(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Option<ReturnRow>, StoreError> {
+pub(crate) fn get(
+    read: &impl Read,
+    jid: JobId,
+    ordinal: Ordinal,
+) -> Result<Option<ReturnRow>, StoreError> {
     super::get(read, Table::Returns, &key(jid, ordinal))
 }
 
@@ -95,8 +101,9 @@ pub(crate) fn record(
     minion: &MinionId,
     row: &ReturnRow,
 ) -> Result<ReturnRecord, StoreError> {
-    let wrong =
-        |cause: &dyn ToString| StoreError::corrupt(format!("the return of {minion} for {jid}"), cause.to_string());
+    let wrong = |cause: &dyn ToString| {
+        StoreError::corrupt(format!("the return of {minion} for {jid}"), cause.to_string())
+    };
     let joined;
     let body = if row.body.is_empty() {
         joined = join(read, jid, ordinal)?;
@@ -105,19 +112,33 @@ pub(crate) fn record(
         &row.body
     };
     let outcome: Outcome = saltern_wire::decode(body).map_err(|error| wrong(&error))?;
-    Ok(ReturnRecord { jid, minion: minion.clone(), ordinal, outcome, via: row.via, recorded: row.recorded })
+    Ok(ReturnRecord {
+        jid,
+        minion: minion.clone(),
+        ordinal,
+        outcome,
+        via: row.via,
+        recorded: row.recorded,
+    })
 }
 
-pub(crate) fn assembly(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Option<AssemblyRow>, StoreError> {
+pub(crate) fn assembly(
+    read: &impl Read,
+    jid: JobId,
+    ordinal: Ordinal,
+) -> Result<Option<AssemblyRow>, StoreError> {
     super::get(read, Table::Parts, &key(jid, ordinal))
 }
 
-/// Whose long answers for `jid` lack pieces. An assembly's row stands before its pieces: one look a minion tells.
+/// Whose long answers for `jid` lack pieces. An assembly's row stands before its pieces: one look a
+/// minion tells.
 pub(crate) fn incomplete(read: &impl Read, jid: JobId) -> Result<RoaringBitmap, StoreError> {
     let mut found = RoaringBitmap::new();
     let mut span = Span::prefix(super::key(&[&jid.to_bytes()]));
     loop {
-        let Some((first, _)) = read.scan(Table::Parts, &span, Direction::Forward, 1)?.pop() else { return Ok(found) };
+        let Some((first, _)) = read.scan(Table::Parts, &span, Direction::Forward, 1)?.pop() else {
+            return Ok(found);
+        };
         let ordinal = super::job::ordinal_of(Table::Parts, &first)?;
         if *first == *key(jid, ordinal) {
             found.insert(ordinal.0);
@@ -154,18 +175,30 @@ pub(crate) fn join(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Vec
 }
 
 /// How many pieces of contradicting answers are kept for this minion and job.
-pub(crate) fn conflicts(read: &impl Read, jid: JobId, ordinal: Ordinal, limit: usize) -> Result<usize, StoreError> {
-    Ok(read.scan(Table::Conflicts, &Span::prefix(key(jid, ordinal)), Direction::Forward, limit)?.len())
+pub(crate) fn conflicts(
+    read: &impl Read,
+    jid: JobId,
+    ordinal: Ordinal,
+    limit: usize,
+) -> Result<usize, StoreError> {
+    Ok(read
+        .scan(Table::Conflicts, &Span::prefix(key(jid, ordinal)), Direction::Forward, limit)?
+        .len())
 }
 
 /// How long the row of a piece in `table` (conflicts or orphans) is; `None` if there is none.
-pub(crate) fn piece_bytes(read: &impl Read, table: Table, subject: &[u8]) -> Result<Option<usize>, StoreError> {
+pub(crate) fn piece_bytes(
+    read: &impl Read,
+    table: Table,
+    subject: &[u8],
+) -> Result<Option<usize>, StoreError> {
     Ok(read.get(table, &super::key(&[subject]))?.map(|row| row.len()))
 }
 
 /// What an orphan takes, in bytes; nothing if it is not held.
 pub(crate) fn orphan_cost(read: &impl Read, subject: &[u8]) -> Result<u64, StoreError> {
-    Ok(piece_bytes(read, Table::Orphans, subject)?.map_or(0, |bytes| bytes as u64 + ORPHAN_OVERHEAD))
+    Ok(piece_bytes(read, Table::Orphans, subject)?
+        .map_or(0, |bytes| bytes as u64 + ORPHAN_OVERHEAD))
 }
 
 /// The minion that sent an orphan.
@@ -197,10 +230,15 @@ pub(crate) fn pieces(
     jid: JobId,
     limit: usize,
 ) -> Result<Vec<(Ordinal, u16, ReturnRow)>, StoreError> {
-    let rows = read.scan(table, &Span::prefix(super::key(&[&jid.to_bytes()])), Direction::Forward, limit)?;
+    let rows =
+        read.scan(table, &Span::prefix(super::key(&[&jid.to_bytes()])), Direction::Forward, limit)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let part = key.last_chunk::<2>().ok_or_else(|| super::bad_key(table))?;
-        Ok((super::job::ordinal_of(table, key)?, u16::from_be_bytes(*part), super::decode(table, row)?))
+        Ok((
+            super::job::ordinal_of(table, key)?,
+            u16::from_be_bytes(*part),
+            super::decode(table, row)?,
+        ))
     };
     rows.iter().map(parse).collect()
 }

@@ -1,8 +1,8 @@
-//! What is due when: one row per thing that ends by itself, ordered by kind and time, so that a tick finds what is due
-//! without looking at anything else.
+//! What is due when: one row per thing that ends by itself, ordered by kind and time, so that a
+//! tick finds what is due without looking at anything else.
 //!
-//! What was deleted stays in the storage engine's files for a while, and a seek to the first row of a kind would step
-//! over all of it each time. [`Horizons`] remember where the live rows begin.
+//! What was deleted stays in the storage engine's files for a while, and a seek to the first row of
+//! a kind would step over all of it each time. [`Horizons`] remember where the live rows begin.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -26,7 +26,8 @@ pub(crate) enum Due {
     Orphan,
     /// The end of a join token. Subject: its hash.
     Token,
-    /// The end of acceptance of one minion of a batch job. Subject: see [`super::job::place_subject`].
+    /// The end of acceptance of one minion of a batch job. Subject: see
+    /// [`super::job::place_subject`].
     Turn,
     /// The end of the rest behind a turn of a batch job. Subject: the same.
     Rest,
@@ -78,8 +79,8 @@ impl Due {
     }
 }
 
-/// From where on there is something of each kind: nothing stands before it. A hint that saves steps: it is nowhere written, and
-/// what is found does not depend on it.
+/// From where on there is something of each kind: nothing stands before it. A hint that saves
+/// steps: it is nowhere written, and what is found does not depend on it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Horizons([LogicalTime; Due::ALL.len()]);
 
@@ -128,7 +129,12 @@ pub(crate) fn delete(over: &mut Overlay, due: Due, time: LogicalTime, subject: &
 }
 
 /// Whether this stands in the timeline.
-pub(crate) fn has(read: &impl Read, due: Due, time: LogicalTime, subject: &[u8]) -> Result<bool, StoreError> {
+pub(crate) fn has(
+    read: &impl Read,
+    due: Due,
+    time: LogicalTime,
+    subject: &[u8],
+) -> Result<bool, StoreError> {
     Ok(read.get(Table::Timeline, &key(due, time, subject))?.is_some())
 }
 
@@ -140,7 +146,10 @@ pub(crate) fn span_of_retention() -> Span {
 /// Removes everything of a kind up to this one.
 pub(crate) fn delete_upto(over: &mut Overlay, due: Due, time: LogicalTime, subject: &[u8]) {
     let last = key(due, time, subject);
-    over.delete_range(Table::Timeline, Span::between(super::key(&[&[due.code()]]), [&*last, &[0]].concat()));
+    over.delete_range(
+        Table::Timeline,
+        Span::between(super::key(&[&[due.code()]]), [&*last, &[0]].concat()),
+    );
 }
 
 /// Everything of a kind, in order of its time.
@@ -190,7 +199,10 @@ mod tests {
         let kv = MemoryEngine::new().open_state(Path::new("state")).expect("opens");
         let mut over = Overlay::new(kv, Horizons::default());
         let first = |over: &Overlay, due| {
-            first(over, &over.horizons, due, 1).expect("memory").first().map(|(time, _)| time.unix_micros())
+            first(over, &over.horizons, due, 1)
+                .expect("memory")
+                .first()
+                .map(|(time, _)| time.unix_micros())
         };
         put(&mut over, Due::Acceptance, at(100), b"late");
         over.horizons.found(Due::Acceptance, at(100));

@@ -25,8 +25,8 @@ impl Tables {
         (live.index.applied, live.index.chain.hash)
     }
 
-    /// This replica is not what its entries say: it differs from a majority. Nothing of it is served, voted on or replicated
-    /// from here on.
+    /// This replica is not what its entries say: it differs from a majority. Nothing of it is
+    /// served, voted on or replicated from here on.
     pub fn differs(&self, cause: &str) {
         self.health().doubt(&StoreError::corrupt("the state", cause));
     }

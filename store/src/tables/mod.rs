@@ -6,35 +6,37 @@
 //!   <dir>/state-8/         left over from an install that did not get to its end: removed at open
 //! ```
 //!
-//! **Invariants.** All effects of one call of [`Tables::apply`] and the position behind them are one batch. A reader sees a
-//! whole number of calls. What is in memory ([`crate::index`]) equals what is on the disk. After a failed write nothing more
-//! is applied. [`Tables::install`] changes CURRENT in one step: a crash leaves the old state or the new one.
+//! **Invariants.** All effects of one call of [`Tables::apply`] and the position behind them are
+//! one batch. A reader sees a whole number of calls. What is in memory ([`crate::index`]) equals
+//! what is on the disk. After a failed write nothing more is applied. [`Tables::install`] changes
+//! CURRENT in one step: a crash leaves the old state or the new one.
 //!
-//! **Durability.** The instance has no log of its own: after a power cut it stands where it was last flushed, and the
-//! replicated log, which is purged only up to a durable snapshot, is applied again from there.
+//! **Durability.** The instance has no log of its own: after a power cut it stands where it was
+//! last flushed, and the replicated log, which is purged only up to a durable snapshot, is applied
+//! again from there.
 
 mod integrity;
 pub mod reclaim;
 
 use crate::command::{Applied, Command, Effect, Proposal, Reply};
 use crate::error::StoreError;
+use crate::health::StoreHealth;
 use crate::index::Index;
 use crate::kv::{Batch, Direction, Engine, Kv, Pressure, Span, Table};
 use crate::machine::{self, Tx};
-use crate::health::StoreHealth;
-use crate::tables::reclaim::Freeing;
 use crate::table;
 use crate::table::overlay::Overlay;
+use crate::tables::reclaim::Freeing;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use saltern_wire::codec::CodecError;
 use saltern_wire::key::KeyState;
 use saltern_wire::level::{LEVEL, Newer};
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{LogicalTime, LogIndex, fault_point};
+use saltern_wire::{LogIndex, LogicalTime, fault_point};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// The file that names the live directory.
 pub(crate) const CURRENT: &str = "CURRENT";
@@ -48,7 +50,8 @@ pub(crate) const FIRST: u64 = 1;
 pub struct Item {
     /// Its place in the log.
     pub index: u64,
-    /// Its whole position, as the caller encodes it. Never looked into; [`Tables::position`] hands back that of a call's last item.
+    /// Its whole position, as the caller encodes it. Never looked into; [`Tables::position`] hands
+    /// back that of a call's last item.
     pub position: Vec<u8>,
     /// What it says.
     pub payload: Payload,
@@ -65,7 +68,8 @@ impl Item {
 pub enum Payload {
     /// Nothing.
     Blank,
-    /// New members, as the caller encodes them. Handed back by [`Tables::membership`], never looked into.
+    /// New members, as the caller encodes them. Handed back by [`Tables::membership`], never looked
+    /// into.
     Membership(Vec<u8>),
     /// A change of the truth.
     Proposal(Arc<Proposal>),
@@ -91,13 +95,16 @@ pub struct Tables {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
     live: RwLock<Live>,
-    /// Taken before `live` to change it; shared by readers that need one revision over several views.
+    /// Taken before `live` to change it; shared by readers that need one revision over several
+    /// views.
     advancing: RwLock<()>,
     /// Held while the live instance is copied, or another one takes its place.
     swapping: Mutex<()>,
-    /// What `live` says of itself, for those who ask at every step and must not wait while entries are applied.
+    /// What `live` says of itself, for those who ask at every step and must not wait while entries
+    /// are applied.
     newest: Newest,
-    /// The live instance once more: what is asked of it while entries are applied must not wait for them.
+    /// The live instance once more: what is asked of it while entries are applied must not wait for
+    /// them.
     kv: RwLock<Arc<dyn Kv>>,
     health: StoreHealth,
 }
@@ -130,9 +137,13 @@ pub(crate) struct Live {
 }
 
 impl Tables {
-    /// Opens (or makes) the state in `dir`, and removes what an interrupted install has left. What turns out to be corrupt,
-    /// now or later, is noted in `health`.
-    pub fn open(engine: Arc<dyn Engine>, dir: &Path, health: StoreHealth) -> Result<Arc<Self>, StoreError> {
+    /// Opens (or makes) the state in `dir`, and removes what an interrupted install has left. What
+    /// turns out to be corrupt, now or later, is noted in `health`.
+    pub fn open(
+        engine: Arc<dyn Engine>,
+        dir: &Path,
+        health: StoreHealth,
+    ) -> Result<Arc<Self>, StoreError> {
         let live = health.noted(Self::open_live(engine.as_ref(), dir))?;
         let newest = Newest::default();
         newest.set(&live.index);
@@ -157,7 +168,8 @@ impl Tables {
         };
         let subdir = dir_name(number);
         let names = engine.list(dir)?;
-        // Every engine leaves files in a directory that it has opened: without them, the state is gone.
+        // Every engine leaves files in a directory that it has opened: without them, the state is
+        // gone.
         if number > FIRST && !names.contains(&subdir) {
             return Err(missing(dir, &subdir));
         }
@@ -170,8 +182,8 @@ impl Tables {
         Ok(live)
     }
 
-    /// Applies entries that follow the last applied one, in order and without a gap. An error means that this replica has
-    /// to stop; nothing of the call is on the disk then.
+    /// Applies entries that follow the last applied one, in order and without a gap. An error means
+    /// that this replica has to stop; nothing of the call is on the disk then.
     pub fn apply(&self, items: &[Item]) -> Result<Vec<AppliedEntry>, StoreError> {
         fault_point!("apply.before");
         let _advancing = self.advancing.write();
@@ -188,13 +200,17 @@ impl Tables {
         Ok(done)
     }
 
-    /// Whether applying `items` now should take no longer than their size suggests: none is a tick, and no reader holds the state.
+    /// Whether applying `items` now should take no longer than their size suggests: none is a tick,
+    /// and no reader holds the state.
     pub fn applies_promptly(&self, items: &[Item]) -> bool {
-        !items.iter().any(Item::is_tick) && self.advancing.try_write().is_some() && self.live.try_write().is_some()
+        !items.iter().any(Item::is_tick)
+            && self.advancing.try_write().is_some()
+            && self.live.try_write().is_some()
     }
 
-    /// What `read` finds when all of its views see one revision, and that revision. If an entry is applied during the first
-    /// attempt, entries wait for the second one: `read` has to be bounded, and must not call this again.
+    /// What `read` finds when all of its views see one revision, and that revision. If an entry is
+    /// applied during the first attempt, entries wait for the second one: `read` has to be bounded,
+    /// and must not call this again.
     pub fn at_one_revision<T>(&self, read: impl Fn() -> T) -> (LogIndex, T) {
         let before = self.revision();
         let found = read();
@@ -206,14 +222,17 @@ impl Tables {
         (self.revision(), read())
     }
 
-    /// Notes that the command in entry `index`, whose bytes are what was written, does not decode: it is one of a newer build,
-    /// and nothing behind it may be applied by this one.
+    /// Notes that the command in entry `index`, whose bytes are what was written, does not decode:
+    /// it is one of a newer build, and nothing behind it may be applied by this one.
     pub fn refuse_entry(&self, index: u64, error: &CodecError) -> StoreError {
         let what = format!("log entry {index}");
         let known = format!("the commands of feature level {LEVEL}");
         let refused = match error {
             CodecError::Newer { found, known } => Newer::format(what, *found, *known),
-            CodecError::Short | CodecError::Kind { .. } | CodecError::Body { .. } | CodecError::Large { .. } => {
+            CodecError::Short
+            | CodecError::Kind { .. }
+            | CodecError::Body { .. }
+            | CodecError::Large { .. } => {
                 Newer::of(what, format!("a command that this one cannot read ({error})"), known)
             }
         };
@@ -247,12 +266,14 @@ impl Tables {
         self.newest.level.load(Ordering::Acquire)
     }
 
-    /// BLAKE3 over every row: equal on replicas that have applied the same entries. Reads everything: for tests and audits.
+    /// BLAKE3 over every row: equal on replicas that have applied the same entries. Reads
+    /// everything: for tests and audits.
     pub fn digest(&self) -> Result<[u8; 32], StoreError> {
         self.reading(|live| digest(live.kv.as_ref()))
     }
 
-    /// How the tables keep up with what is applied. Does not wait for it: an instance that is about to be replaced answers too.
+    /// How the tables keep up with what is applied. Does not wait for it: an instance that is about
+    /// to be replaced answers too.
     pub fn pressure(&self) -> Pressure {
         let kv = Arc::clone(&self.kv.read());
         kv.pressure()
@@ -264,8 +285,9 @@ impl Tables {
         self.health.noted(kv.flush())
     }
 
-    /// Puts a copy of the state into the directory `into`. Entries are applied, and rows read, meanwhile: the copy stands between
-    /// two calls of apply, and says itself where ([`standing_of`]).
+    /// Puts a copy of the state into the directory `into`. Entries are applied, and rows read,
+    /// meanwhile: the copy stands between two calls of apply, and says itself where
+    /// ([`standing_of`]).
     pub(crate) fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
         // An install would take the tables away that are being copied.
         let _in_place = self.swapping.lock();
@@ -289,7 +311,9 @@ impl Tables {
                 "it stands at entry {} with the hash {:02x?}, its description says {} with {:02x?}",
                 found.applied, found.chain, expected.applied, expected.chain
             );
-            return self.health.noted(Err(StoreError::corrupt("the snapshot to be installed", cause)));
+            return self
+                .health
+                .noted(Err(StoreError::corrupt("the snapshot to be installed", cause)));
         }
         let _alone = self.swapping.lock();
         let advancing = self.advancing.write();
@@ -315,8 +339,12 @@ impl Tables {
         self.health.doubt(error);
     }
 
-    /// Reads rows for a view. What turns out to be corrupt is noted, and nothing is read any more: not served.
-    pub(crate) fn reading<T>(&self, read: impl FnOnce(&Live) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    /// Reads rows for a view. What turns out to be corrupt is noted, and nothing is read any more:
+    /// not served.
+    pub(crate) fn reading<T>(
+        &self,
+        read: impl FnOnce(&Live) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         if self.health.cause().is_some() {
             return Err(StoreError::Broken);
         }
@@ -352,14 +380,22 @@ pub(crate) struct Position {
 impl Position {
     fn of(index: &Index) -> Self {
         let Index { applied, position, membership, chain, .. } = index;
-        Self { applied: *applied, position: position.clone(), membership: membership.clone(), chain: chain.hash }
+        Self {
+            applied: *applied,
+            position: position.clone(),
+            membership: membership.clone(),
+            chain: chain.hash,
+        }
     }
 }
 
-/// Takes the rejected keys out of a copy that is about to be installed. Only for who forgets them on purpose.
+/// Takes the rejected keys out of a copy that is about to be installed. Only for who forgets them
+/// on purpose.
 fn leave_out_rejected(kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
     let mut batch = Batch::default();
-    for record in table::key::all(kv)?.into_iter().filter(|record| record.state == KeyState::Rejected) {
+    for record in
+        table::key::all(kv)?.into_iter().filter(|record| record.state == KeyState::Rejected)
+    {
         batch.delete(Table::Keys, table::key(&[record.minion.as_str().as_bytes()]));
     }
     kv.write(batch)?;
@@ -410,10 +446,14 @@ pub(crate) fn missing(dir: &Path, subdir: &str) -> StoreError {
 /// There is a directory, and nothing says which one is live.
 pub(crate) fn headless(dir: &Path, subdir: &str) -> StoreError {
     let path = dir.join(CURRENT);
-    StoreError::corrupt(format!("the file {}", path.display()), format!("it is missing, and {subdir} is not"))
+    StoreError::corrupt(
+        format!("the file {}", path.display()),
+        format!("it is missing, and {subdir} is not"),
+    )
 }
 
-/// What CURRENT reads for directory `number`: its name, and a checksum of that, for a digit that is another one by now.
+/// What CURRENT reads for directory `number`: its name, and a checksum of that, for a digit that is
+/// another one by now.
 pub(crate) fn current_text(number: u64) -> String {
     let name = dir_name(number);
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes()))
@@ -429,11 +469,14 @@ pub(crate) fn current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, St
     let name = text.split_once(' ').map_or("", |(name, _)| name);
     let number = name.strip_prefix(DIR).and_then(|digits| digits.parse().ok());
     let number = number.filter(|number| current_text(*number) == text);
-    let wrong = || StoreError::corrupt(format!("the file {}", path.display()), format!("it reads {text:?}"));
+    let wrong = || {
+        StoreError::corrupt(format!("the file {}", path.display()), format!("it reads {text:?}"))
+    };
     number.map(Some).ok_or_else(wrong)
 }
 
-/// Makes CURRENT, for a state that begins now. Without it there must be none: it is made before the first directory is.
+/// Makes CURRENT, for a state that begins now. Without it there must be none: it is made before the
+/// first directory is.
 fn begin(engine: &dyn Engine, dir: &Path) -> Result<u64, StoreError> {
     if let Some(name) = engine.list(dir)?.into_iter().find(|name| name.starts_with(DIR)) {
         return Err(headless(dir, &name));
@@ -447,7 +490,8 @@ pub(crate) fn standing_of(kv: &Arc<dyn Kv>) -> Result<Position, StoreError> {
     Ok(Position::of(&Index::load(kv)?))
 }
 
-/// Reads and decodes every row that the files of a state hold, which was opened for reading only: how many there are.
+/// Reads and decodes every row that the files of a state hold, which was opened for reading only:
+/// how many there are.
 pub(crate) fn verify(kv: &dyn Kv) -> Result<u64, StoreError> {
     let mut rows = 0;
     for table in Table::OF_STATE {
@@ -503,5 +547,11 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
     tx.index.chain.advance(item.index, &mut tx.over.trace, item.is_tick());
     tx.index.applied = item.index;
     tx.index.position = Some(item.position.clone());
-    Ok(AppliedEntry { index: item.index, revision: LogIndex(item.index), time: tx.index.time, applied, effects })
+    Ok(AppliedEntry {
+        index: item.index,
+        revision: LogIndex(item.index),
+        time: tx.index.time,
+        applied,
+        effects,
+    })
 }

@@ -1,14 +1,14 @@
 //! Frees the disk space of purged jobs.
 //!
-//! Removing a range ([`crate::machine`]'s retention) only says that its rows are gone: their bytes stay in table files until
-//! those are written anew. That is left to a call of its own, because it is not part of the truth: it happens when a replica
-//! has the time, and no reader sees it.
+//! Removing a range ([`crate::machine`]'s retention) only says that its rows are gone: their bytes
+//! stay in table files until those are written anew. That is left to a call of its own, because it
+//! is not part of the truth: it happens when a replica has the time, and no reader sees it.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Kv, Span, Table};
-use crate::tables::Tables;
 use crate::table::job::{self, Freed, UNDER_JID, widen};
 use crate::table::{self, timeline};
+use crate::tables::Tables;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -27,7 +27,8 @@ impl Freeing {
         freed.into_iter().for_each(|run| widen(&mut self.freed, run));
     }
 
-    /// Where something waits, or may wait. The first time that is whatever the process before has left.
+    /// Where something waits, or may wait. The first time that is whatever the process before has
+    /// left.
     fn take(&mut self, kv: &Arc<dyn Kv>) -> Result<Option<Span>, StoreError> {
         if !self.looked {
             self.looked = true;
@@ -39,9 +40,9 @@ impl Freeing {
 }
 
 impl Tables {
-    /// Gives back what jobs took that were forgotten since the last call. The first call after a start looks at what the process
-    /// before has left. Takes seconds if that was much: not for a thread that must not wait.
-    /// Whether there was anything to give back.
+    /// Gives back what jobs took that were forgotten since the last call. The first call after a
+    /// start looks at what the process before has left. Takes seconds if that was much: not for a
+    /// thread that must not wait. Whether there was anything to give back.
     pub fn reclaim(&self) -> Result<bool, StoreError> {
         let (kv, span) = {
             let live = self.live();

@@ -3,9 +3,9 @@
 use crate::command::{Command, CommandError};
 use crate::error::StoreError;
 use crate::machine::access;
-use crate::tables::Tables;
 use crate::table::access::AccessRow;
 use crate::table::timeline::{self, Due};
+use crate::tables::Tables;
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{Actor, TokenId, TokenRecord};
 use saltern_wire::crypto::PublicKey;
@@ -36,11 +36,16 @@ impl Tables {
     }
 
     /// Whether the operator has signed out of the session that would have lasted `until`.
-    pub fn has_signed_out(&self, session: &[u8; 16], until: LogicalTime) -> Result<bool, StoreError> {
+    pub fn has_signed_out(
+        &self,
+        session: &[u8; 16],
+        until: LogicalTime,
+    ) -> Result<bool, StoreError> {
         self.reading(|live| timeline::has(&live.kv, Due::Session, until, session))
     }
 
-    /// Whether `actor` may have `command` carried out at `time`, as things stand here. Apply decides it again.
+    /// Whether `actor` may have `command` carried out at `time`, as things stand here. Apply
+    /// decides it again.
     pub fn permit(
         &self,
         actor: &Actor,

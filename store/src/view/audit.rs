@@ -4,12 +4,13 @@ use crate::command::Command;
 use crate::error::StoreError;
 use crate::kv::Direction;
 use crate::machine::audit::describe;
-use crate::tables::Tables;
 use crate::table::audit;
+use crate::tables::Tables;
 use saltern_wire::audit::{AuditEntry, AuditHead};
 use std::ops::ControlFlow;
 
-/// Entries that are looked at for one page at most: a filter that fits nothing must not hold the tables.
+/// Entries that are looked at for one page at most: a filter that fits nothing must not hold the
+/// tables.
 const LOOKED_MAX: usize = 4096;
 
 /// A piece of the audit log.
@@ -29,7 +30,8 @@ impl Tables {
         describe(&self.live().index, command)
     }
 
-    /// Up to `limit` entries that are `wanted`: above `after`, oldest first, or below `before`, newest first.
+    /// Up to `limit` entries that are `wanted`: above `after`, oldest first, or below `before`,
+    /// newest first.
     pub fn audit(
         &self,
         after: Option<u64>,

@@ -3,11 +3,11 @@
 use crate::error::StoreError;
 use crate::index::{Index, OpenJob};
 use crate::kv::Kv;
-use crate::tables::Tables;
 use crate::table::job::{self, JobRow};
+use crate::tables::Tables;
 use roaring::RoaringBitmap;
+use saltern_wire::batch::{BatchView, JobStatus, SlotVerdict, TURN_CLOSES_MS};
 use saltern_wire::cast;
-use saltern_wire::batch::{BatchView, SlotVerdict, JobStatus, TURN_CLOSES_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ pub struct Offers {
     pub opened: LogicalTime,
     /// When the job ends for the minions that have not accepted it.
     pub expires: LogicalTime,
-    /// By the time until which they may be offered it: one group, but for a job that goes to so many at a time.
+    /// By the time until which they may be offered it: one group, but for a job that goes to so
+    /// many at a time.
     pub groups: Vec<(LogicalTime, RoaringBitmap)>,
 }
 
@@ -28,7 +29,11 @@ impl Tables {
     /// Who may be offered an open job, and until when; `None` if it is not open.
     pub fn offers_of(&self, jid: &JobId) -> Option<Offers> {
         let live = self.live();
-        live.index.open.get(jid).map(|open| Offers { opened: open.opened, expires: open.expires, groups: groups(open) })
+        live.index.open.get(jid).map(|open| Offers {
+            opened: open.opened,
+            expires: open.expires,
+            groups: groups(open),
+        })
     }
 
     /// Where a batch job stands; `None` for every other job, and for one that is not open.
@@ -39,8 +44,9 @@ impl Tables {
 
     /// Returns whether the minion `ordinal` may start the batched job `jid`.
     ///
-    /// Call this only after the minion's acceptance has been applied to these tables. Before that, a minion that is about to get its
-    /// slot looks like one that has lost it. Fails if the job's row cannot be read.
+    /// Call this only after the minion's acceptance has been applied to these tables. Before that,
+    /// a minion that is about to get its slot looks like one that has lost it. Fails if the job's
+    /// row cannot be read.
     pub fn slot_verdict(&self, jid: &JobId, ordinal: Ordinal) -> Result<SlotVerdict, StoreError> {
         let is_killed = {
             let live = self.live();
@@ -61,7 +67,8 @@ fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
         return Vec::new();
     }
     let Some(batch) = &open.batch else { return vec![(open.expires, open.waiting.clone())] };
-    let closes = Duration::from_millis(TURN_CLOSES_MS.min(batch.policy.slot_timeout_ms.saturating_sub(1)));
+    let closes =
+        Duration::from_millis(TURN_CLOSES_MS.min(batch.policy.slot_timeout_ms.saturating_sub(1)));
     let closes = cast::micros(closes);
     let mut groups: BTreeMap<LogicalTime, RoaringBitmap> = BTreeMap::new();
     for (number, ends) in &batch.turns {

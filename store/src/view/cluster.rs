@@ -3,14 +3,14 @@
 use crate::command::{Applied, Reply};
 use crate::error::StoreError;
 use crate::machine;
-use crate::tables::Tables;
 use crate::table::request::Answer;
 use crate::table::{job, master, meta, request};
+use crate::tables::Tables;
 use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::settings::Settings;
-use saltern_wire::{ClusterId, LogicalTime, MasterId, Ordinal, RequestId, LogIndex};
+use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, Ordinal, RequestId};
 
 /// The cluster's certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,8 @@ pub struct JoinedMaster {
     pub replaces: Option<MasterId>,
     /// BLAKE3 of the join token that it came with, if it came with one.
     pub token: Option<[u8; 32]>,
-    /// Its state in the master list; `None` while it is not in there. Until it serves it may ask again for what it was given.
+    /// Its state in the master list; `None` while it is not in there. Until it serves it may ask
+    /// again for what it was given.
     pub state: Option<MasterState>,
 }
 
@@ -136,12 +137,14 @@ impl Tables {
         })
     }
 
-    /// An id that no master has or had, here or in a copy of this truth that went on without this one.
+    /// An id that no master has or had, here or in a copy of this truth that went on without this
+    /// one.
     pub fn fresh_master_id(&self) -> MasterId {
         machine::fresh_id(self.live().index.next_master)
     }
 
-    /// When the join token with this hash ends; `None` if there is no such token, or its uses are spent.
+    /// When the join token with this hash ends; `None` if there is no such token, or its uses are
+    /// spent.
     pub fn token_ends(&self, secret_hash: &[u8; 32]) -> Result<Option<LogicalTime>, StoreError> {
         self.reading(|live| Ok(master::token(&live.kv, secret_hash)?.map(|row| row.expires)))
     }
@@ -156,16 +159,20 @@ impl Tables {
         }
     }
 
-    /// What the request was answered first, and at which revision; `None` if it was never applied or 24 h have passed.
-    /// The answer is [`crate::command::CommandError::RequestIdReused`] if the id was used for a different request.
+    /// What the request was answered first, and at which revision; `None` if it was never applied
+    /// or 24 h have passed. The answer is [`crate::command::CommandError::RequestIdReused`] if the
+    /// id was used for a different request.
     pub fn answer_to(&self, request: RequestId) -> Result<Option<(LogIndex, Applied)>, StoreError> {
         self.reading(|live| {
             let Some(row) = request::get(&live.kv, request)? else { return Ok(None) };
             let applied = match row.answer {
                 Answer::Whole(applied) => applied,
                 Answer::Opened(jid) => {
-                    let expected = job::get(&live.kv, jid)?.map(|row| row.expected).unwrap_or_default();
-                    let names = expected.iter().filter_map(|number| live.index.names.get(&Ordinal(number)).cloned());
+                    let expected =
+                        job::get(&live.kv, jid)?.map(|row| row.expected).unwrap_or_default();
+                    let names = expected
+                        .iter()
+                        .filter_map(|number| live.index.names.get(&Ordinal(number)).cloned());
                     let mut minions: Vec<_> = names.collect();
                     minions.sort_unstable();
                     Ok(Reply::Opened { jid, minions })
@@ -175,8 +182,9 @@ impl Tables {
         })
     }
 
-    /// When a tick would next end something (acceptance, retention, keys, tokens, request ids); `None` if nothing ends by
-    /// itself. A leader without other work commits a tick once this has passed.
+    /// When a tick would next end something (acceptance, retention, keys, tokens, request ids);
+    /// `None` if nothing ends by itself. A leader without other work commits a tick once this has
+    /// passed.
     pub fn next_due(&self) -> Result<Option<LogicalTime>, StoreError> {
         self.reading(|live| machine::next_due(&live.kv, &live.index))
     }

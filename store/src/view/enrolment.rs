@@ -1,8 +1,8 @@
 //! What lets new minions in.
 
 use crate::error::StoreError;
-use crate::tables::Tables;
 use crate::table::enrolment;
+use crate::tables::Tables;
 use saltern_wire::access::TokenId;
 use saltern_wire::enrolment::Enrolment;
 

@@ -1,7 +1,7 @@
 //! Environments of files and pillar, and their usable revisions.
 
-use crate::tables::Tables;
 use crate::table::environment::EnvironmentRow;
+use crate::tables::Tables;
 use saltern_wire::environment::EnvironmentRecord;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};

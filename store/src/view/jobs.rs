@@ -3,15 +3,15 @@
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::{Kv, Table};
-use crate::tables::Tables;
 use crate::table::{job, returns};
+use crate::tables::Tables;
 use crate::view::batch;
 use roaring::RoaringBitmap;
+use saltern_wire::batch::BatchView;
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress, ReturnRecord};
-use saltern_wire::batch::BatchView;
-use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, LogIndex};
+use saltern_wire::{JobId, LogIndex, LogicalTime, MasterId, MinionId, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -107,7 +107,9 @@ impl Tables {
             for (ordinal, row) in job::progress_of(&live.kv, *jid)? {
                 match row.progress {
                     Progress::Accepted => accepted.insert(ordinal.0),
-                    Progress::Returned | Progress::Failed | Progress::Interrupted => answered.insert(ordinal.0),
+                    Progress::Returned | Progress::Failed | Progress::Interrupted => {
+                        answered.insert(ordinal.0)
+                    }
                     Progress::Waiting
                     | Progress::Expired
                     | Progress::Unreachable
@@ -159,7 +161,11 @@ impl Tables {
     }
 
     /// Where one minion stands, since when; `None` if the job is not held or not for it.
-    pub fn progress_of(&self, jid: &JobId, ordinal: Ordinal) -> Result<Option<(Progress, LogicalTime)>, StoreError> {
+    pub fn progress_of(
+        &self,
+        jid: &JobId,
+        ordinal: Ordinal,
+    ) -> Result<Option<(Progress, LogicalTime)>, StoreError> {
         self.reading(|live| {
             if let Some(row) = job::progress(&live.kv, *jid, ordinal)? {
                 return Ok(Some((row.progress, row.since)));
@@ -173,7 +179,8 @@ impl Tables {
     pub fn returns(&self, jid: &JobId) -> Result<Vec<ReturnRecord>, StoreError> {
         let mut all: Vec<ReturnRecord> = Vec::new();
         loop {
-            let page = self.returns_after(jid, all.last().map(|record| record.ordinal), RETURNS_PER_PAGE)?;
+            let page =
+                self.returns_after(jid, all.last().map(|record| record.ordinal), RETURNS_PER_PAGE)?;
             let last = page.len() < RETURNS_PER_PAGE;
             all.extend(page);
             if last {
@@ -191,19 +198,26 @@ impl Tables {
     ) -> Result<Vec<ReturnRecord>, StoreError> {
         self.reading(|live| {
             let rows = returns::page(&live.kv, *jid, after, limit)?;
-            rows.iter().map(|(ordinal, row)| record(&live.kv, &live.index, *jid, *ordinal, row)).collect()
+            rows.iter()
+                .map(|(ordinal, row)| record(&live.kv, &live.index, *jid, *ordinal, row))
+                .collect()
         })
     }
 
     /// One minion's return.
-    pub fn return_of(&self, jid: &JobId, ordinal: Ordinal) -> Result<Option<ReturnRecord>, StoreError> {
+    pub fn return_of(
+        &self,
+        jid: &JobId,
+        ordinal: Ordinal,
+    ) -> Result<Option<ReturnRecord>, StoreError> {
         self.reading(|live| {
             let row = returns::get(&live.kv, *jid, ordinal)?;
             row.map(|row| record(&live.kv, &live.index, *jid, ordinal, &row)).transpose()
         })
     }
 
-    /// How many pieces of answers that contradict the recorded one are kept for this minion and job.
+    /// How many pieces of answers that contradict the recorded one are kept for this minion and
+    /// job.
     pub fn conflicts_of(&self, jid: &JobId, ordinal: Ordinal) -> Result<usize, StoreError> {
         self.reading(|live| returns::conflicts(&live.kv, *jid, ordinal, usize::MAX))
     }
@@ -215,18 +229,38 @@ impl Tables {
             let named = |(ordinal, part, row): (Ordinal, u16, returns::ReturnRow)| {
                 let minion = live.index.names.get(&ordinal)?.clone();
                 let returns::ReturnRow { digest, parts, body, via, recorded } = row;
-                Some(OrphanPart { minion, ordinal, part: (part, parts), digest, body, via, recorded })
+                Some(OrphanPart {
+                    minion,
+                    ordinal,
+                    part: (part, parts),
+                    digest,
+                    body,
+                    via,
+                    recorded,
+                })
             };
             Ok(pieces.into_iter().filter_map(named).collect())
         })
     }
 
     /// Up to `limit` jobs with jids below `before`, newest first; open ones only, if asked for.
-    pub fn jobs(&self, before: Option<JobId>, limit: usize, only_open: bool) -> Result<Vec<JobSummary>, StoreError> {
+    pub fn jobs(
+        &self,
+        before: Option<JobId>,
+        limit: usize,
+        only_open: bool,
+    ) -> Result<Vec<JobSummary>, StoreError> {
         self.reading(|live| {
             let rows = if only_open {
-                let open = live.index.open.keys().rev().filter(|jid| before.is_none_or(|before| **jid < before));
-                let rows = open.take(limit).map(|jid| Ok(job::get(&live.kv, *jid)?.map(|row| (*jid, row))));
+                let open = live
+                    .index
+                    .open
+                    .keys()
+                    .rev()
+                    .filter(|jid| before.is_none_or(|before| **jid < before));
+                let rows = open
+                    .take(limit)
+                    .map(|jid| Ok(job::get(&live.kv, *jid)?.map(|row| (*jid, row))));
                 rows.collect::<Result<Vec<_>, StoreError>>()?.into_iter().flatten().collect()
             } else {
                 job::newest(&live.kv, before, limit)?
@@ -235,8 +269,8 @@ impl Tables {
         })
     }
 
-    /// The newest job that is for each of these minions, among the newest `looked_max` jobs. A minion that none of them is for
-    /// is not in the answer.
+    /// The newest job that is for each of these minions, among the newest `looked_max` jobs. A
+    /// minion that none of them is for is not in the answer.
     pub fn newest_jobs_of(
         &self,
         minions: &RoaringBitmap,
@@ -252,7 +286,9 @@ impl Tables {
             let Some((last, _)) = rows.last() else { break };
             (before, looked) = (Some(*last), looked + rows.len());
             for (jid, row) in rows {
-                found.extend((&wanted & &row.expected).iter().map(|ordinal| (Ordinal(ordinal), jid)));
+                found.extend(
+                    (&wanted & &row.expected).iter().map(|ordinal| (Ordinal(ordinal), jid)),
+                );
                 wanted -= row.expected;
             }
         }
@@ -269,8 +305,8 @@ impl Tables {
         self.live().index.open.keys().copied().collect()
     }
 
-    /// What one minion owes an answer for, oldest first, but for jobs in which its turn has not come. Looks at every open job, in
-    /// memory: one bit each.
+    /// What one minion owes an answer for, oldest first, but for jobs in which its turn has not
+    /// come. Looks at every open job, in memory: one bit each.
     pub fn open_jobs_for(&self, ordinal: Ordinal) -> Vec<Owed> {
         let live = self.live();
         let owed = live.index.open.iter();
@@ -287,7 +323,8 @@ impl Tables {
         owed.collect()
     }
 
-    /// Who may accept an open job and has not yet, for the sweep that offers it again; `None` if the job is not open.
+    /// Who may accept an open job and has not yet, for the sweep that offers it again; `None` if
+    /// the job is not open.
     pub fn waiting_for(&self, jid: &JobId) -> Option<RoaringBitmap> {
         let live = self.live();
         let open = live.index.open.get(jid)?;
@@ -317,7 +354,12 @@ fn record(
     ordinal: Ordinal,
     row: &returns::ReturnRow,
 ) -> Result<ReturnRecord, StoreError> {
-    let unnamed = || StoreError::corrupt(format!("the return of number {ordinal} for {jid}"), "its number has no name");
+    let unnamed = || {
+        StoreError::corrupt(
+            format!("the return of number {ordinal} for {jid}"),
+            "its number has no name",
+        )
+    };
     let minion = index.names.get(&ordinal).ok_or_else(unnamed)?;
     returns::record(kv, jid, ordinal, minion, row)
 }
@@ -327,15 +369,33 @@ fn untouched(row: &job::JobRow) -> Progress {
     if row.holds() { Progress::Held } else { Progress::Waiting }
 }
 
-fn summary(kv: &Arc<dyn Kv>, index: &Index, jid: JobId, row: job::JobRow) -> Result<JobSummary, StoreError> {
+fn summary(
+    kv: &Arc<dyn Kv>,
+    index: &Index,
+    jid: JobId,
+    row: job::JobRow,
+) -> Result<JobSummary, StoreError> {
     let (returned, done) = match index.open.get(&jid) {
         Some(open) => (open.returned, None),
         None => match job::end(kv, jid)? {
             Some(end) => (end.returned, Some(end.done)),
-            None => return Err(StoreError::corrupt(format!("the job {jid}"), "it is neither open nor done")),
+            None => {
+                return Err(StoreError::corrupt(
+                    format!("the job {jid}"),
+                    "it is neither open nor done",
+                ));
+            }
         },
     };
     let targeted = cast::saturating::<u32>(row.expected.len());
     let batch = batch::stands(kv, index, jid, &row)?;
-    Ok(JobSummary { jid, job: peek(jid, &row.job)?, opened: row.opened, targeted, returned, done, batch })
+    Ok(JobSummary {
+        jid,
+        job: peek(jid, &row.job)?,
+        opened: row.opened,
+        targeted,
+        returned,
+        done,
+        batch,
+    })
 }

@@ -47,7 +47,11 @@ impl Tables {
     /// The accepted minion with this number.
     pub fn minion_by_ordinal(&self, ordinal: Ordinal) -> Option<MinionId> {
         let live = self.live();
-        live.index.accepted.contains(ordinal.0).then(|| live.index.names.get(&ordinal).cloned()).flatten()
+        live.index
+            .accepted
+            .contains(ordinal.0)
+            .then(|| live.index.names.get(&ordinal).cloned())
+            .flatten()
     }
 
     /// The name that this number was given to, whether its key is still there or not.
@@ -55,8 +59,12 @@ impl Tables {
         self.live().index.names.get(&ordinal).cloned()
     }
 
-    /// Every number that a minion with a `wanted` id has or had. Stops at the first error of `wanted`.
-    pub fn ordinals_ever<E>(&self, mut wanted: impl FnMut(&MinionId) -> Result<bool, E>) -> Result<RoaringBitmap, E> {
+    /// Every number that a minion with a `wanted` id has or had. Stops at the first error of
+    /// `wanted`.
+    pub fn ordinals_ever<E>(
+        &self,
+        mut wanted: impl FnMut(&MinionId) -> Result<bool, E>,
+    ) -> Result<RoaringBitmap, E> {
         let names = self.live().index.names.clone();
         let mut found = RoaringBitmap::new();
         for (ordinal, id) in names.iter() {
@@ -75,7 +83,8 @@ impl Tables {
     /// Accepted minions, by number.
     pub fn accepted(&self) -> Vec<(Ordinal, MinionId)> {
         let live = self.live();
-        let named = |number| Some((Ordinal(number), live.index.names.get(&Ordinal(number))?.clone()));
+        let named =
+            |number| Some((Ordinal(number), live.index.names.get(&Ordinal(number))?.clone()));
         live.index.accepted.iter().filter_map(named).collect()
     }
 

@@ -1,9 +1,9 @@
 //! Grains and mine data.
 
 use crate::error::StoreError;
-use crate::tables::Tables;
 use crate::table::overlay::Read;
 use crate::table::{facts, mine, pillar};
+use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::pillar::set_labels;
@@ -14,8 +14,8 @@ use saltern_wire::{LogicalTime, Map, MinionId, Ordinal, Value};
 pub struct FactsRecord {
     /// Its incarnation: another one means a reinstalled machine.
     pub incarnation: u64,
-    /// From when on jobs may be offered to this incarnation: only those opened at that time or later. For a minion's first
-    /// incarnation it is the acceptance of its key.
+    /// From when on jobs may be offered to this incarnation: only those opened at that time or
+    /// later. For a minion's first incarnation it is the acceptance of its key.
     pub enrolled: LogicalTime,
     /// When it said so.
     pub reported: LogicalTime,
@@ -34,13 +34,15 @@ fn labelled(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRecord>, S
 }
 
 impl Tables {
-    /// What an accepted minion last said about itself; `None` if it is not accepted or has said nothing yet.
+    /// What an accepted minion last said about itself; `None` if it is not accepted or has said
+    /// nothing yet.
     pub fn facts(&self, minion: &MinionId) -> Result<Option<FactsRecord>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
         self.reading(|live| labelled(&live.kv, ordinal))
     }
 
-    /// The newest values that `of` (those of them that are accepted) have reported under `function`, by minion id.
+    /// The newest values that `of` (those of them that are accepted) have reported under
+    /// `function`, by minion id.
     pub fn mine(&self, of: &RoaringBitmap, function: &str) -> Result<Vec<MineEntry>, StoreError> {
         self.reading(|live| {
             let mut entries = Vec::new();
@@ -60,7 +62,9 @@ impl Tables {
     pub fn mine_of(&self, minion: &MinionId) -> Result<Vec<MineEntry>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Vec::new()) };
         let rows = self.reading(|live| mine::of(&live.kv, ordinal))?;
-        let entry = |(function, row): (String, mine::MineRow)| Some(entry(minion, function, row.value?, row.stamp));
+        let entry = |(function, row): (String, mine::MineRow)| {
+            Some(entry(minion, function, row.value?, row.stamp))
+        };
         Ok(rows.into_iter().filter_map(entry).collect())
     }
 }

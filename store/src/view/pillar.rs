@@ -2,8 +2,8 @@
 
 use crate::error::StoreError;
 use crate::pillar::SealedSecret;
-use crate::tables::Tables;
 use crate::table::{facts, pillar};
+use crate::tables::Tables;
 use saltern_wire::pillar::{Labels, set_labels};
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal};
 
@@ -31,8 +31,13 @@ impl Tables {
 
     /// Returns the grains that a minion had reported at `time`, without labels.
     ///
-    /// Returns `None` if it had reported none by then, or has changed them so much since that the former ones are forgotten.
-    pub fn grains_at(&self, minion: &MinionId, time: LogicalTime) -> Result<Option<Map>, StoreError> {
+    /// Returns `None` if it had reported none by then, or has changed them so much since that the
+    /// former ones are forgotten.
+    pub fn grains_at(
+        &self,
+        minion: &MinionId,
+        time: LogicalTime,
+    ) -> Result<Option<Map>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
         let row = self.reading(|live| facts::get(&live.kv, ordinal))?;
         let mut grains = row.and_then(|row| row.history().at(time, row.facts));

@@ -1,7 +1,9 @@
-//! Matches targets against the accepted minions, and reads the mine values that a minion is allowed to read.
+//! Matches targets against the accepted minions, and reads the mine values that a minion is allowed
+//! to read.
 //!
-//! Both can take long, so they hold the tables for only a few rows at a time and match outside the lock. Call them neither within
-//! [`Tables::at_one_revision`] nor, with a full budget, on the threads of an async runtime.
+//! Both can take long, so they hold the tables for only a few rows at a time and match outside the
+//! lock. Call them neither within [`Tables::at_one_revision`] nor, with a full budget, on the
+//! threads of an async runtime.
 
 use crate::error::StoreError;
 use crate::tables::Tables;
@@ -15,7 +17,8 @@ use std::collections::BTreeMap;
 /// What an entry of mine data weighs beyond its texts, in bytes: field names and stamp.
 const MINE_ENTRY_OVERHEAD: usize = 64;
 
-/// Minions whose mine values are read at one time. A value of 256 KiB can take 10 MiB once it is decoded.
+/// Minions whose mine values are read at one time. A value of 256 KiB can take 10 MiB once it is
+/// decoded.
 const MINE_STEP: usize = 2;
 
 /// Why minions were not selected, or their mine values not read.
@@ -26,7 +29,8 @@ pub enum SelectError {
     Target(#[from] TargetError),
     /// The budget ran out, and most of it went to the grains of one minion.
     #[error(
-        "the target is too expensive: it needs {over}, most of them for the grains of {minion}; use simpler patterns, or write it as -C 'not {minion} and (…)'"
+        "the target is too expensive: it needs {over}, most of them for the grains of {minion}; \
+         use simpler patterns, or write it as -C 'not {minion} and (…)'"
     )]
     Grains {
         /// The limit that was reached.
@@ -36,7 +40,8 @@ pub enum SelectError {
     },
     /// The budget ran out while the `allow_tgt` of mine values were matched.
     #[error(
-        "checking who may read these mine values needs {over}; the most expensive allow_tgt is that of {minion}: simplify it, or narrow the target"
+        "checking who may read these mine values needs {over}; \
+         the most expensive allow_tgt is that of {minion}: simplify it, or narrow the target"
     )]
     Readers {
         /// The limit that was reached.
@@ -45,7 +50,10 @@ pub enum SelectError {
         minion: MinionId,
     },
     /// The mine values do not fit into the answer.
-    #[error("the mine values of {function:.128} for this target exceed {bytes_max} bytes: narrow the target")]
+    #[error(
+        "the mine values of {function:.128} for this target exceed {bytes_max} bytes: \
+         narrow the target"
+    )]
     Large {
         /// The mine function.
         function: String,
@@ -75,13 +83,23 @@ pub struct MineReader<'a> {
 }
 
 impl Tables {
-    /// Returns the ordinals of the accepted minions in `sight` that `matcher` means, whether they are connected or not.
+    /// Returns the ordinals of the accepted minions in `sight` that `matcher` means, whether they
+    /// are connected or not.
     ///
-    /// Minions outside `sight` are not matched at all, so not even a spent budget says anything about their grains.
-    pub fn select(&self, matcher: &Matcher, sight: &Sight, budget: &mut Budget) -> Result<RoaringBitmap, SelectError> {
+    /// Minions outside `sight` are not matched at all, so not even a spent budget says anything
+    /// about their grains.
+    pub fn select(
+        &self,
+        matcher: &Matcher,
+        sight: &Sight,
+        budget: &mut Budget,
+    ) -> Result<RoaringBitmap, SelectError> {
         if let Some(listed) = matcher.listed() {
             let ids = listed.filter_map(|name| MinionId::new(name).ok()).filter(|id| sight.has(id));
-            return Ok(ids.filter_map(|id| self.ordinal_of(&id)).map(|ordinal| ordinal.0).collect());
+            return Ok(ids
+                .filter_map(|id| self.ordinal_of(&id))
+                .map(|ordinal| ordinal.0)
+                .collect());
         }
 
         let accepted = self.accepted();
@@ -95,7 +113,9 @@ impl Tables {
 
             match (is_meant, costliest) {
                 (Ok(is_meant), _) => found.extend(is_meant.then_some(ordinal.0)),
-                (Err(over), (steps, Some(minion))) if matcher.needs_grains() && steps > budget.steps() / 2 => {
+                (Err(over), (steps, Some(minion)))
+                    if matcher.needs_grains() && steps > budget.steps() / 2 =>
+                {
                     return Err(SelectError::Grains { over, minion: minion.clone() });
                 }
                 (Err(over), _) => return Err(over.into()),
@@ -104,10 +124,12 @@ impl Tables {
         Ok(found)
     }
 
-    /// Returns the values that the minions `of` have reported under `function`, sorted by minion id.
+    /// Returns the values that the minions `of` have reported under `function`, sorted by minion
+    /// id.
     ///
-    /// A `reader` gets only the values that it may read, without their `allow_tgt`. Operators pass `None` and get all. Fails if the
-    /// values are longer than `bytes_max` as JSON, or if the reader's budget runs out.
+    /// A `reader` gets only the values that it may read, without their `allow_tgt`. Operators pass
+    /// `None` and get all. Fails if the values are longer than `bytes_max` as JSON, or if the
+    /// reader's budget runs out.
     pub fn gather_mine(
         &self,
         of: &RoaringBitmap,
@@ -115,7 +137,8 @@ impl Tables {
         reader: Option<MineReader<'_>>,
         bytes_max: usize,
     ) -> Result<Vec<MineEntry>, SelectError> {
-        let mut check = reader.map(|reader| ReadCheck { reader, verdicts: BTreeMap::new(), costliest: None });
+        let mut check =
+            reader.map(|reader| ReadCheck { reader, verdicts: BTreeMap::new(), costliest: None });
         let mut gathered = Vec::new();
         let mut bytes = 0;
 
@@ -146,23 +169,32 @@ impl Tables {
 /// Returns about how long `entry` is in an answer, in bytes.
 fn weight(entry: &MineEntry) -> usize {
     let readers = entry.readers.as_ref().map_or(0, |readers| readers.expression.len());
-    entry.value.to_string().len() + entry.minion.as_str().len() + entry.function.len() + readers + MINE_ENTRY_OVERHEAD
+    entry.value.to_string().len()
+        + entry.minion.as_str().len()
+        + entry.function.len()
+        + readers
+        + MINE_ENTRY_OVERHEAD
 }
 
 /// Matches one reader against the `allow_tgt` of many minions.
 struct ReadCheck<'a> {
     reader: MineReader<'a>,
-    /// The verdicts so far, by digest of the target. A fleet usually shares one `allow_tgt`, which is then compiled once.
+    /// The verdicts so far, by digest of the target. A fleet usually shares one `allow_tgt`, which
+    /// is then compiled once.
     verdicts: BTreeMap<[u8; 32], bool>,
     /// The most steps that one `allow_tgt` took, and its owner.
     costliest: Option<(u64, MinionId)>,
 }
 
 impl ReadCheck<'_> {
-    /// Returns whether `readers`, the `allow_tgt` of `owner`, means the reader. A malformed one means no minion.
+    /// Returns whether `readers`, the `allow_tgt` of `owner`, means the reader. A malformed one
+    /// means no minion.
     fn allows(&mut self, owner: &MinionId, readers: &Target) -> Result<bool, SelectError> {
         let mut hasher = blake3::Hasher::new();
-        hasher.update(readers.kind.as_str().as_bytes()).update(b"@").update(readers.expression.as_bytes());
+        hasher
+            .update(readers.kind.as_str().as_bytes())
+            .update(b"@")
+            .update(readers.expression.as_bytes());
         let digest = *hasher.finalize().as_bytes();
         if let Some(verdict) = self.verdicts.get(&digest) {
             return Ok(*verdict);
@@ -178,7 +210,8 @@ impl ReadCheck<'_> {
 
         let own = (budget.steps() - steps_before, owner.clone());
         let costliest = self.costliest.take().into_iter().fold(own, Ord::max);
-        let verdict = verdict.map_err(|over| SelectError::Readers { over, minion: costliest.1.clone() })?;
+        let verdict =
+            verdict.map_err(|over| SelectError::Readers { over, minion: costliest.1.clone() })?;
         self.costliest = Some(costliest);
         self.verdicts.insert(digest, verdict);
         Ok(verdict)

@@ -1,7 +1,10 @@
-//! Who may do what, as apply decides it: the grant that the truth holds at that place of the log, and nothing else.
+//! Who may do what, as apply decides it: the grant that the truth holds at that place of the log,
+//! and nothing else.
 
-use crate::world::{Bench, World, accept, digest, bootstrap_at, id, job, set, sign, submit, take};
-use saltern_store::command::{AccessCommand, Applied, Command, JobCommand, MasterCommand, CommandError, Reply};
+use crate::world::{Bench, World, accept, bootstrap_at, digest, id, job, set, sign, submit, take};
+use saltern_store::command::{
+    AccessCommand, Applied, Command, CommandError, JobCommand, MasterCommand, Reply,
+};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, TokenId};
 use saltern_wire::job::Progress;
 use saltern_wire::level::LEVEL;
@@ -25,7 +28,8 @@ fn operator(functions: &[&str], targets: &[&str]) -> Grant {
     Grant { functions: texts(functions), targets: texts(targets), ..Grant::of(Role::Operator) }
 }
 
-/// An actor with token `number`. It claims more rights than any token has: the claim must not count.
+/// An actor with token `number`. It claims more rights than any token has: the claim must not
+/// count.
 fn bearer(number: u8, name: &str) -> Actor {
     Actor { name: name.into(), role: Role::Admin, token: Some(token(number).id) }
 }
@@ -63,7 +67,10 @@ fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() 
     for bench in Bench::both() {
         let mut world = world(&bench);
         let ci = || bearer(1, "ci");
-        assert!(matches!(open(&mut world, ci(), 1, "test.ping", &[1, 2]), Ok(Reply::Opened { .. })));
+        assert!(matches!(
+            open(&mut world, ci(), 1, "test.ping", &[1, 2]),
+            Ok(Reply::Opened { .. })
+        ));
         denied(open(&mut world, ci(), 2, "cmd.run", &[1]), "may not run cmd.run");
         denied(open(&mut world, ci(), 3, "test.ping", &[1, 3]), "may not reach db1");
         denied(open(&mut world, ci(), 4, "test.ping", &[]), "empty target set");
@@ -71,7 +78,10 @@ fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() 
         denied(world.run_as(ci(), accept("web1")), "needs the role admin");
         denied(world.run_as(ci(), set("keep_jobs_seconds", json!(1))), "needs the role admin");
         denied(open(&mut world, bearer(2, "eve"), 6, "test.ping", &[1]), "needs the role operator");
-        assert!(matches!(open(&mut world, bearer(3, "ann"), 7, "cmd.run", &[3]), Ok(Reply::Opened { .. })));
+        assert!(matches!(
+            open(&mut world, bearer(3, "ann"), 7, "cmd.run", &[3]),
+            Ok(Reply::Opened { .. })
+        ));
         assert!(
             matches!(open(&mut world, root(), 8, "cmd.run", &[]), Err(CommandError::NoTargets)),
             "not a matter of rights"
@@ -100,7 +110,8 @@ fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
     // The same job by the name of the parameter.
     let mut named = job(world.now, 7, &[1], 60_000);
     named.function = "saltutil.kill_job".into();
-    (named.arguments, named.keywords) = (Vec::new(), Map::from_iter([("jid".to_owned(), other.to_string().into())]));
+    (named.arguments, named.keywords) =
+        (Vec::new(), Map::from_iter([("jid".to_owned(), other.to_string().into())]));
     let named = Command::Job(JobCommand::Open { job: sign(&named) });
     denied(world.run_as(bearer(1, "ci"), named), "may not run cmd.run");
     let absent = jid(&world, 99);
@@ -113,12 +124,15 @@ fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
 #[test]
 fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
     let mut world = world(&Bench::memory());
-    world.run_as(root(), create(9, "miner", operator(&["mine.*", "test.*"], &["*"]), 3_600_000)).unwrap();
+    world
+        .run_as(root(), create(9, "miner", operator(&["mine.*", "test.*"], &["*"]), 3_600_000))
+        .unwrap();
     let mut send = |slot, arguments: &[&str], keywords: &[(&str, &str)]| {
         let mut job = job(world.now, slot, &[1], 60_000);
         job.function = "mine.send".into();
         job.arguments = arguments.iter().map(|text| Value::from(*text)).collect();
-        job.keywords = keywords.iter().map(|(name, text)| ((*name).to_owned(), Value::from(*text))).collect();
+        job.keywords =
+            keywords.iter().map(|(name, text)| ((*name).to_owned(), Value::from(*text))).collect();
         job.nested = job.invocation().nested();
         world.run_as(bearer(9, "miner"), Command::Job(JobCommand::Open { job: sign(&job) }))
     };
@@ -164,10 +178,16 @@ fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
         world.run_as(root(), Command::Access(AccessCommand::Revoke { id: token(1).id })).unwrap();
         let owed = |world: &World, ordinal| world.state.open_jobs_for(Ordinal(ordinal)).len();
         assert_eq!((owed(&world, 1), owed(&world, 2)), (2, 0), "what it runs, and that of root");
-        assert!(jids.iter().all(|jid| world.state.offers_of(jid).is_some_and(|offers| offers.groups.is_empty())));
+        assert!(
+            jids.iter().all(|jid| world
+                .state
+                .offers_of(jid)
+                .is_some_and(|offers| offers.groups.is_empty()))
+        );
         world.run(Command::Tick).unwrap();
         assert_eq!(world.state.open_jobs().len(), 2, "one runs, one is root's");
-        let stands = |jid| world.state.progress(jid).unwrap().into_iter().map(|(.., progress)| progress);
+        let stands =
+            |jid| world.state.progress(jid).unwrap().into_iter().map(|(.., progress)| progress);
         assert_eq!(stands(&jids[1]).collect::<Vec<_>>(), [Progress::Killed; 2]);
         let expect = digest(&world.state);
         world.state.flush().unwrap();
@@ -180,7 +200,8 @@ fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
 fn one_operator_leaves_places_for_the_jobs_of_others() {
     let mut world = world(&Bench::memory());
     world.run(set("open_jobs_max", json!(10))).unwrap();
-    let refused = (1..=10).find_map(|slot| open(&mut world, bearer(1, "ci"), slot, "test.ping", &[1]).err());
+    let refused =
+        (1..=10).find_map(|slot| open(&mut world, bearer(1, "ci"), slot, "test.ping", &[1]).err());
     let refused = refused.expect("it does not get all").to_string();
     assert!(refused.starts_with("5 jobs of this token are open"), "{refused}");
     open(&mut world, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
@@ -199,7 +220,10 @@ fn a_signed_out_session_is_known_until_it_would_have_ended() {
     let beyond = until(48 * 3600);
     let sign_out = |session, until| Command::Access(AccessCommand::SignOut { session, until });
     world.run(sign_out([7; 16], end)).unwrap();
-    assert!(matches!(world.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))), "nothing is kept for ever");
+    assert!(
+        matches!(world.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))),
+        "nothing is kept for ever"
+    );
     let is_out = |world: &World, session| world.state.has_signed_out(&session, end).unwrap();
     assert_eq!((is_out(&world, [7; 16]), is_out(&world, [8; 16])), (true, false));
     world.pass(3601);
@@ -257,7 +281,12 @@ fn tokens_and_join_tokens_do_not_meet() {
         world.run(Command::Master(join)).unwrap();
         assert_eq!(world.state.tokens().len(), 3);
         assert!(world.state.token_ends(&[b'a'; 32]).unwrap().is_some());
-        let names: Vec<_> = world.state.tokens().into_iter().map(|record| (record.name, record.created_by)).collect();
+        let names: Vec<_> = world
+            .state
+            .tokens()
+            .into_iter()
+            .map(|record| (record.name, record.created_by))
+            .collect();
         assert_eq!(names, ["ann", "ci", "eve"].map(|name| (name.to_owned(), "root".to_owned())));
         assert_eq!(world.state.ordinal_of(&id("web1")).map(|ordinal| ordinal.0), Some(1));
     }
@@ -277,7 +306,10 @@ mod audit {
         let mut chain = Chain::default();
         piece.entries.iter().try_for_each(|entry| chain.push(entry)).unwrap();
         chain.finish(&piece.head).unwrap();
-        assert_eq!(piece.entries.first().map_or(piece.head.first, |entry| entry.number), piece.head.first);
+        assert_eq!(
+            piece.entries.first().map_or(piece.head.first, |entry| entry.number),
+            piece.head.first
+        );
     }
 
     #[test]
@@ -287,7 +319,11 @@ mod audit {
             open(&mut world, bearer(1, "ci"), 1, "test.ping", &[1, 2]).unwrap();
             let _ = open(&mut world, bearer(1, "ci"), 2, "cmd.run", &[1]);
             world.run_as(bearer(3, "ann"), accept("web1")).unwrap();
-            let note = AuditCommand::Note { action: "snapshot.save".into(), target: "all".into(), outcome: None };
+            let note = AuditCommand::Note {
+                action: "snapshot.save".into(),
+                target: "all".into(),
+                outcome: None,
+            };
             world.run_as(bearer(2, "eve"), Command::Audit(note)).unwrap();
             world.run(Command::Tick).unwrap();
             let told: Vec<_> = all(&world)
@@ -303,14 +339,20 @@ mod audit {
             );
             assert!(target.contains("test.ping on glob \"*\" (2 minions)"), "{target}");
             assert!(told[4].4.contains("may not run cmd.run"), "{:?}", told[4]);
-            assert_eq!((told[5].2.as_str(), told[5].3.as_str()), ("key.accept", "web1 (0e5c530194924b8a)"));
+            assert_eq!(
+                (told[5].2.as_str(), told[5].3.as_str()),
+                ("key.accept", "web1 (0e5c530194924b8a)")
+            );
             assert_eq!((told[6].0.as_str(), told[6].2.as_str()), ("eve", "snapshot.save"));
             verify(&world);
             let expect = (digest(&world.state), all(&world));
             world.state.flush().unwrap();
             drop(world);
             let again = bench.state();
-            assert_eq!((digest(&again), again.audit(Some(0), None, 99, &|_| true).unwrap().entries), expect);
+            assert_eq!(
+                (digest(&again), again.audit(Some(0), None, 99, &|_| true).unwrap().entries),
+                expect
+            );
         }
     }
 
@@ -322,12 +364,17 @@ mod audit {
         world.enrol(&["web9"]);
         world.run(set("job_ttl_ms", json!(7))).unwrap();
         world.run(set("drill_canary", json!(7))).unwrap();
-        world.run(Command::Master(MasterCommand::Token { secret_hash: [1; 32], ttl_ms: 1, uses: 1 })).unwrap();
+        world
+            .run(Command::Master(MasterCommand::Token { secret_hash: [1; 32], ttl_ms: 1, uses: 1 }))
+            .unwrap();
         world.open(1, &[1]);
         let noted = all(&world).split_off(before);
         assert!(noted.iter().all(|entry| entry.actor == "master 1"), "{noted:?}");
         let actions: Vec<_> = noted.iter().map(|entry| entry.action.as_str()).collect();
-        assert_eq!(actions, ["token.create", "key.accept", "config.set", "cluster.join-token", "job.start"]);
+        assert_eq!(
+            actions,
+            ["token.create", "key.accept", "config.set", "cluster.join-token", "job.start"]
+        );
     }
 
     /// An actor cannot push an entry out of the audit log by writing others.
@@ -372,7 +419,8 @@ mod audit {
             world.state.apply(&[item]).unwrap();
         }
         assert_eq!(all(&world).len(), 7);
-        let page = |after, before, limit| world.state.audit(after, before, limit, &|_| true).unwrap();
+        let page =
+            |after, before, limit| world.state.audit(after, before, limit, &|_| true).unwrap();
         let numbers = |piece: &saltern_store::view::AuditPiece| {
             piece.entries.iter().map(|entry| entry.number).collect::<Vec<_>>()
         };

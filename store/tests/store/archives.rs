@@ -1,11 +1,12 @@
-//! A state goes out as rows and comes back as the same state; a master that carries it on alone changes what it must and
-//! nothing else.
+//! A state goes out as rows and comes back as the same state; a master that carries it on alone
+//! changes what it must and nothing else.
 
 use crate::world::{
-    Bench, World, ca, cluster, digest, master_list, facts, bootstrap, mine, outcome, parts, public_key, record, submit, take,
+    Bench, World, bootstrap, ca, cluster, digest, facts, master_list, mine, outcome, parts,
+    public_key, record, submit, take,
 };
 use saltern_store::archive::{Export, Import, scratch};
-use saltern_store::command::{Command, MasterCommand, CommandError, Reply};
+use saltern_store::command::{Command, CommandError, MasterCommand, Reply};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
 use saltern_wire::master::MasterList;
@@ -28,7 +29,9 @@ fn lived_in(bench: &Bench) -> (World, JobId, JobId) {
     world.run(take(open, 1)).unwrap();
     world.run(record(3, parts(open, &outcome("three", true)))).unwrap();
     let secret_hash = [5; 32];
-    world.run(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 })).unwrap();
+    world
+        .run(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 }))
+        .unwrap();
     (world, done, open)
 }
 
@@ -39,8 +42,14 @@ fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_st
         ControlFlow::Continue(())
     });
     let counts = counts.unwrap().expect("to the end");
-    let expect =
-        [("keys_accepted", 3), ("keys_pending", 1), ("jobs", 2), ("jobs_open", 1), ("returns", 2), ("mine_values", 1)];
+    let expect = [
+        ("keys_accepted", 3),
+        ("keys_pending", 1),
+        ("jobs", 2),
+        ("jobs_open", 1),
+        ("returns", 2),
+        ("mine_values", 1),
+    ];
     for (name, count) in expect {
         assert_eq!(counts.get(name), Some(&count), "{name}");
     }
@@ -53,7 +62,8 @@ fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
         let (mut world, ..) = lived_in(&bench);
         let then = digest(&world.state);
         let at = world.state.revision();
-        let export = Export::begin(bench.engine.clone(), &world.state, &bench.dir("export")).unwrap();
+        let export =
+            Export::begin(bench.engine.clone(), &world.state, &bench.dir("export")).unwrap();
         world.enrol(&["web9"]);
         assert_ne!(digest(&world.state), then);
         assert_eq!(export.revision(), at);
@@ -61,7 +71,11 @@ fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
         assert_eq!(digest(&restored), then, "{}", bench.name);
         assert_eq!(restored.position(), Some(format!("1.{}", at.0).into_bytes()));
         drop(export);
-        assert_eq!(bench.engine.list(&bench.dir("export")).unwrap(), Vec::<String>::new(), "its directory goes with it");
+        assert_eq!(
+            bench.engine.list(&bench.dir("export")).unwrap(),
+            Vec::<String>::new(),
+            "its directory goes with it"
+        );
     }
 }
 
@@ -72,7 +86,10 @@ fn a_row_that_cannot_be_read_does_not_come_in() {
     assert!(import.row("keys", b"x", b"y").is_err());
     assert!(import.row("of the future", b"x", b"y").unwrap_err().to_string().contains("newer"));
     import.finish().unwrap();
-    assert!(Import::begin(bench.engine.clone(), &bench.dir("restored")).is_err(), "there is a state already");
+    assert!(
+        Import::begin(bench.engine.clone(), &bench.dir("restored")).is_err(),
+        "there is a state already"
+    );
 }
 
 #[test]
@@ -88,10 +105,17 @@ fn a_scratch_copy_changes_nothing_of_the_original() {
     }
 }
 
-fn successor(generation: u64, cluster: u8, succeeds: &[ClusterId], masters: &[(u64, &str)]) -> Command {
-    let listed = master_list(generation, 1, masters).verify(&ca().public_key()).unwrap().into_inner();
+fn successor(
+    generation: u64,
+    cluster: u8,
+    succeeds: &[ClusterId],
+    masters: &[(u64, &str)],
+) -> Command {
+    let listed =
+        master_list(generation, 1, masters).verify(&ca().public_key()).unwrap().into_inner();
     let cluster = ClusterId::from_bytes([cluster; 16]);
-    let master_list = Signed::new(&MasterList { cluster, succeeds: succeeds.to_vec(), ..listed }, &ca());
+    let master_list =
+        Signed::new(&MasterList { cluster, succeeds: succeeds.to_vec(), ..listed }, &ca());
     Command::Master(MasterCommand::ForceNewCluster {
         cluster,
         ca_certificate_pem: "fresh".into(),
@@ -121,27 +145,45 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
     assert_eq!(applied.applied, Ok(Reply::Done));
     let state = &world.state;
     assert_eq!(state.cluster(), Some(ClusterId::from_bytes([9; 16])));
-    assert_eq!((state.ca().unwrap().certificate_pem.as_str(), state.ca().unwrap().secret_check), ("fresh", vec![9]));
+    assert_eq!(
+        (state.ca().unwrap().certificate_pem.as_str(), state.ca().unwrap().secret_check),
+        ("fresh", vec![9])
+    );
     assert_eq!(state.ca().unwrap().public_key, ca().public_key());
-    assert_eq!((state.counts().accepted, state.counts().pending, state.counts().open_jobs), (3, 1, 0));
+    assert_eq!(
+        (state.counts().accepted, state.counts().pending, state.counts().open_jobs),
+        (3, 1, 0)
+    );
     let stands = |jid, ordinal| state.progress_of(jid, Ordinal(ordinal)).unwrap().unwrap().0;
     let all = [1, 2, 3].map(|ordinal| stands(&open, ordinal));
     assert_eq!(all, [Progress::Cancelled, Progress::Cancelled, Progress::Returned]);
     assert_eq!(stands(&done, 1), Progress::Returned);
     assert_eq!(state.token_ends(&[5; 32]).unwrap(), None);
-    assert_eq!(state.masters().unwrap().iter().map(|master| master.master).collect::<Vec<_>>(), [fresh]);
+    assert_eq!(
+        state.masters().unwrap().iter().map(|master| master.master).collect::<Vec<_>>(),
+        [fresh]
+    );
     // An answer that was on its way takes the place of the cancellation.
     world.run(record(2, parts(open, &outcome("two", true)))).unwrap();
     assert_eq!(world.state.progress_of(&open, Ordinal(2)).unwrap().unwrap().0, Progress::Returned);
     // Ids that a lost master may have given out are not given again.
     let secret_hash = [6; 32];
-    world.run(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 60_000, uses: 1 })).unwrap();
-    let join = MasterCommand::Join { secret_hash, name: "delta".into(), public_key: public_key("delta", 0) };
+    world
+        .run(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 60_000, uses: 1 }))
+        .unwrap();
+    let join = MasterCommand::Join {
+        secret_hash,
+        name: "delta".into(),
+        public_key: public_key("delta", 0),
+    };
     let Ok(Reply::Joined { master }) = world.run(Command::Master(join)) else { panic!("it joins") };
     assert!(master.0 > fresh.0 + 999, "{master}");
     // A second forced new cluster needs a higher generation still.
     assert!(world.run(successor(2, 9, &[], &[(master.0, "delta")])).is_err());
-    let item = world.item_as(Some(RequestId::from_bytes([3; 16])), successor(3, 9, &[], &[(master.0, "delta")]));
+    let item = world.item_as(
+        Some(RequestId::from_bytes([3; 16])),
+        successor(3, 9, &[], &[(master.0, "delta")]),
+    );
     assert_eq!(world.state.apply(&[item]).unwrap()[0].applied, Ok(Reply::Done));
     assert_eq!(world.state.masters().unwrap()[0].master, master);
 }

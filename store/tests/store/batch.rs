@@ -2,24 +2,30 @@
 //! minions, and the same after the state was opened anew.
 
 use crate::world::{
-    Bench, World, accept, cluster, delete, digest, facts, bootstrap_at, job, outcome, parts, record, sign, take,
+    Bench, World, accept, bootstrap_at, cluster, delete, digest, facts, job, outcome, parts,
+    record, sign, take,
 };
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::test_runner::{Config, TestRunner};
 use saltern_store::AppliedEntry;
-use saltern_store::command::{Command, Effect, JobCommand, CommandError};
+use saltern_store::command::{Command, CommandError, Effect, JobCommand};
+use saltern_wire::batch::{BatchPolicy, BatchSize, EndReason, SlotVerdict, WHOLE_MS};
 use saltern_wire::job::Progress::{
     self, Accepted, Expired, Failed, Held, Killed, Returned, Skipped, Unreachable, Waiting,
 };
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::level::LEVEL;
-use saltern_wire::batch::{BatchSize, EndReason, BatchPolicy, SlotVerdict, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
 fn policy(size: &str) -> BatchPolicy {
-    BatchPolicy { size: size.parse::<BatchSize>().unwrap(), wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 }
+    BatchPolicy {
+        size: size.parse::<BatchSize>().unwrap(),
+        wait_ms: 0,
+        failhard: false,
+        slot_timeout_ms: 60_000,
+    }
 }
 
 fn begin(bench: &Bench) -> World {
@@ -58,7 +64,8 @@ fn standing(world: &World, jid: JobId) -> Vec<Progress> {
     world.state.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
 }
 
-/// Lets time pass as under a leader, with a tick every few seconds. Returns the minions whose turn came.
+/// Lets time pass as under a leader, with a tick every few seconds. Returns the minions whose turn
+/// came.
 fn idle(world: &mut World, seconds: u64) -> Vec<u32> {
     let mut turns = Vec::new();
     for second in 1..=seconds {
@@ -94,7 +101,11 @@ fn turns_come_as_places_become_free() {
         );
         assert_eq!(released(&world.apply(take(jid, 2))), [0; 0], "it has it, and is at work");
         assert_eq!(released(&world.apply(done(jid, 2, true))), [4]);
-        assert_eq!(released(&world.apply(done(jid, 2, true))), [0; 0], "the same answer again frees no place");
+        assert_eq!(
+            released(&world.apply(done(jid, 2, true))),
+            [0; 0],
+            "the same answer again frees no place"
+        );
         assert_eq!(released(&world.apply(done(jid, 3, false))), [5], "a failure is an answer");
         // 1 and 4 do not take it: their places are free when their own turns have passed.
         world.run(take(jid, 5)).unwrap();
@@ -120,8 +131,8 @@ fn turns_come_as_places_become_free() {
     }
 }
 
-/// Turns end by the log's time, and minions cannot claim their slots without a leader: without a break, the first tick after it
-/// would expire minions that did nothing wrong.
+/// Turns end by the log's time, and minions cannot claim their slots without a leader: without a
+/// break, the first tick after it would expire minions that did nothing wrong.
 #[test]
 fn turns_stand_still_while_the_log_does() {
     for bench in Bench::both() {
@@ -182,23 +193,33 @@ fn no_minion_may_start_after_a_kill() {
 
     world.run(end(jid)).unwrap();
 
-    assert_eq!(claim(&mut world, jid, 1), SlotVerdict::Killed, "it missed the first answer and asks again");
+    assert_eq!(
+        claim(&mut world, jid, 1),
+        SlotVerdict::Killed,
+        "it missed the first answer and asks again"
+    );
     assert_eq!(claim(&mut world, jid, 2), SlotVerdict::Denied);
 }
 
-/// An agent with a full disk refuses the job and restarts. The next agent claims the slot while the refusal is still in transit.
+/// An agent with a full disk refuses the job and restarts. The next agent claims the slot while the
+/// refusal is still in transit.
 #[test]
 fn a_late_refusal_does_not_free_a_confirmed_slot() {
     let mut world = begin(&Bench::memory());
     let jid = open(&mut world, policy("1"));
-    let refusal = parts(jid, &Outcome { kind: OutcomeKind::Refused, ..outcome("disk full", false) });
+    let refusal =
+        parts(jid, &Outcome { kind: OutcomeKind::Refused, ..outcome("disk full", false) });
     world.run(take(jid, 1)).unwrap();
 
     assert_eq!(released(&world.apply(record(1, refusal.clone()))), [0; 0]);
     assert_eq!(standing(&world, jid)[0], Accepted);
 
     assert_eq!(released(&world.apply(done(jid, 1, true))), [2]);
-    assert_eq!(released(&world.apply(record(2, refusal))), [3], "a refusal frees a slot that was never claimed");
+    assert_eq!(
+        released(&world.apply(record(2, refusal))),
+        [3],
+        "a refusal frees a slot that was never claimed"
+    );
 }
 
 #[test]
@@ -214,7 +235,11 @@ fn losing_a_minion_that_may_be_running_pauses_the_batch() {
         assert_eq!(standing(&world, jid)[..2], [Unreachable, Held]);
         assert!(world.state.batch_of(&jid).unwrap().status.paused);
 
-        assert_eq!(released(&world.apply(pause(jid, false))), [2], "the operator has checked the host");
+        assert_eq!(
+            released(&world.apply(pause(jid, false))),
+            [2],
+            "the operator has checked the host"
+        );
     }
 }
 
@@ -224,8 +249,10 @@ fn a_batch_must_be_signed_as_one() {
     let plain = job(world.now, 1, &[1, 2], WHOLE_MS);
     let batched = Job { batched: true, ..plain.clone() };
 
-    let commands =
-        [JobCommand::OpenBatch { job: sign(&plain), policy: policy("1") }, JobCommand::Open { job: sign(&batched) }];
+    let commands = [
+        JobCommand::OpenBatch { job: sign(&plain), policy: policy("1") },
+        JobCommand::Open { job: sign(&batched) },
+    ];
     for command in commands {
         assert!(matches!(world.run(Command::Job(command)), Err(CommandError::Invalid(_))));
     }
@@ -243,7 +270,12 @@ fn a_place_rests_for_as_long_as_was_asked() {
             drop(world.state);
             bench.state()
         };
-        assert_eq!(world.state.batch_of(&jid).unwrap().cooling_down, 1, "{}: it is on the disk", bench.name);
+        assert_eq!(
+            world.state.batch_of(&jid).unwrap().cooling_down,
+            1,
+            "{}: it is on the disk",
+            bench.name
+        );
         assert_eq!(released(&world.apply(Command::Tick)), [0; 0]);
         world.pass(2);
         assert_eq!(released(&world.apply(Command::Tick)), [3]);
@@ -266,7 +298,11 @@ fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
         world.run(done(jid, 1, true)).unwrap();
         let held = world.state.job(&jid).unwrap().unwrap();
         assert!(held.done.is_some());
-        assert_eq!(held.batch.unwrap().status.end_reason, Some(EndReason::Failhard), "what ended it is not forgotten");
+        assert_eq!(
+            held.batch.unwrap().status.end_reason,
+            Some(EndReason::Failhard),
+            "what ended it is not forgotten"
+        );
     }
 }
 
@@ -283,7 +319,12 @@ fn a_job_is_paused_resumed_and_ended() {
             drop(world.state);
             bench.state()
         };
-        assert_eq!(released(&world.apply(done(jid, 2, true))), [0; 0], "{}: it is on the disk", bench.name);
+        assert_eq!(
+            released(&world.apply(done(jid, 2, true))),
+            [0; 0],
+            "{}: it is on the disk",
+            bench.name
+        );
         assert_eq!(released(&world.apply(pause(jid, false))), [3, 4]);
         world.run(take(jid, 3)).unwrap();
         world.run(end(jid)).unwrap();
@@ -291,7 +332,9 @@ fn a_job_is_paused_resumed_and_ended() {
         expect.extend([Killed; 7]);
         assert_eq!(standing(&world, jid), expect, "who has it goes on, who was offered it may not");
         assert!(world.apply(end(jid)).effects.is_empty(), "it was ended already");
-        let Err(CommandError::Conflict(_)) = world.run(pause(jid, true)) else { panic!("there is nothing to pause") };
+        let Err(CommandError::Conflict(_)) = world.run(pause(jid, true)) else {
+            panic!("there is nothing to pause")
+        };
         // It was on its way to 4, which ran it: what it says is what counts.
         world.run(done(jid, 4, true)).unwrap();
         world.run(done(jid, 3, true)).unwrap();
@@ -306,7 +349,9 @@ fn a_job_for_all_at_once_is_ended_but_not_paused() {
     let mut world = begin(&Bench::memory());
     let jid = world.open(5, &[1, 2, 3]);
     world.run(take(jid, 1)).unwrap();
-    let Err(CommandError::Conflict(cause)) = world.run(pause(jid, true)) else { panic!("it is paused") };
+    let Err(CommandError::Conflict(cause)) = world.run(pause(jid, true)) else {
+        panic!("it is paused")
+    };
     assert!(cause.contains("job kill"), "{cause}");
     world.run(end(jid)).unwrap();
     assert_eq!(standing(&world, jid), [Accepted, Killed, Killed]);
@@ -358,14 +403,22 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     let intent = Job { batched: true, ..job(world.now, 1, &all, WHOLE_MS) };
     let jid = intent.jid;
     let mut steps = vec![
-        released(&world.apply(Command::Job(JobCommand::OpenBatch { job: sign(&intent), policy: policy("100%") }))).len(),
+        released(&world.apply(Command::Job(JobCommand::OpenBatch {
+            job: sign(&intent),
+            policy: policy("100%"),
+        })))
+        .len(),
     ];
     for _ in 0..2 {
         steps.push(released(&world.apply(Command::Tick)).len());
     }
     assert_eq!(steps, [4096, 4096, 808]);
     let settled = |entry: AppliedEntry| {
-        entry.effects.iter().filter(|effect| matches!(effect, Effect::Settled { progress: Killed, .. })).count()
+        entry
+            .effects
+            .iter()
+            .filter(|effect| matches!(effect, Effect::Settled { progress: Killed, .. }))
+            .count()
     };
     let mut steps = vec![settled(world.apply(end(jid)))];
     for _ in 0..2 {
@@ -411,9 +464,17 @@ fn step() -> impl Strategy<Value = (Step, u64)> {
 }
 
 fn case() -> impl Strategy<Value = (BatchPolicy, Vec<(Step, u64)>)> {
-    let size = prop_oneof![(1..5u32).prop_map(BatchSize::Minions), (1..10_001u32).prop_map(BatchSize::Share)];
+    let size = prop_oneof![
+        (1..5u32).prop_map(BatchSize::Minions),
+        (1..10_001u32).prop_map(BatchSize::Share)
+    ];
     let policy = (size, prop_oneof![Just(0), Just(3000u64)], any::<bool>());
-    let policy = policy.prop_map(|(size, wait_ms, failhard)| BatchPolicy { size, wait_ms, failhard, slot_timeout_ms: 20_000 });
+    let policy = policy.prop_map(|(size, wait_ms, failhard)| BatchPolicy {
+        size,
+        wait_ms,
+        failhard,
+        slot_timeout_ms: 20_000,
+    });
     (policy, proptest::collection::vec(step(), 1..80))
 }
 
@@ -433,7 +494,9 @@ fn command(step: &Step, jid: JobId) -> Command {
 #[test]
 fn never_more_than_its_width_and_never_stuck() {
     let config = Config { cases: 120, failure_persistence: None, ..Config::default() };
-    let rng = proptest::test_runner::TestRng::deterministic_rng(proptest::test_runner::RngAlgorithm::ChaCha);
+    let rng = proptest::test_runner::TestRng::deterministic_rng(
+        proptest::test_runner::RngAlgorithm::ChaCha,
+    );
     let mut runner = TestRunner::new_with_rng(config, rng);
     let law = |(policy, steps): (BatchPolicy, Vec<(Step, u64)>)| {
         let benches = [Bench::memory(), Bench::memory()];
@@ -465,7 +528,8 @@ fn never_more_than_its_width_and_never_stuck() {
                 };
             }
             let all = standing(&world, jid);
-            let running = all.iter().filter(|progress| matches!(progress, Waiting | Accepted)).count();
+            let running =
+                all.iter().filter(|progress| matches!(progress, Waiting | Accepted)).count();
             let held = all.iter().filter(|progress| **progress == Held).count();
             assert!(running <= width, "{running} of {width}: {all:?}");
             let Some(batch) = world.state.batch_of(&jid) else {
@@ -473,15 +537,32 @@ fn never_more_than_its_width_and_never_stuck() {
                 continue;
             };
             assert_eq!((batch.running as usize, batch.held as usize), (running, held));
-            assert!(running + batch.cooling_down as usize <= width, "a place that rests is taken: {batch:?}");
+            assert!(
+                running + batch.cooling_down as usize <= width,
+                "a place that rests is taken: {batch:?}"
+            );
             let goes_on = !batch.status.paused && batch.status.end_reason.is_none();
-            assert!(!goes_on || held == 0 || running + batch.cooling_down as usize == width, "a place is idle: {batch:?}");
-            let offered = world.state.offers_of(&jid).unwrap().groups.into_iter().flat_map(|(_, group)| group);
+            assert!(
+                !goes_on || held == 0 || running + batch.cooling_down as usize == width,
+                "a place is idle: {batch:?}"
+            );
+            let offered = world
+                .state
+                .offers_of(&jid)
+                .unwrap()
+                .groups
+                .into_iter()
+                .flat_map(|(_, group)| group);
             let mut offered: Vec<u32> = offered.collect();
             offered.sort_unstable();
-            let waiting = (1..).zip(&all).filter(|(_, progress)| **progress == Waiting).map(|(number, _)| number);
+            let waiting = (1..)
+                .zip(&all)
+                .filter(|(_, progress)| **progress == Waiting)
+                .map(|(number, _)| number);
             assert_eq!(offered, waiting.collect::<Vec<u32>>(), "only the minions whose turn it is");
-            for number in (1..).zip(&all).filter(|(_, progress)| **progress == Held).map(|(number, _)| number) {
+            for number in
+                (1..).zip(&all).filter(|(_, progress)| **progress == Held).map(|(number, _)| number)
+            {
                 assert!(world.state.open_jobs_for(Ordinal(number)).is_empty(), "{number} is held");
             }
         }
@@ -497,7 +578,11 @@ fn never_more_than_its_width_and_never_stuck() {
             world.pass(4);
             world.run(Command::Tick).unwrap();
         }
-        assert!(world.state.job(&jid).unwrap().unwrap().done.is_some(), "{:?}", standing(&world, jid));
+        assert!(
+            world.state.job(&jid).unwrap().unwrap().done.is_some(),
+            "{:?}",
+            standing(&world, jid)
+        );
     };
     let run = |case| {
         law(case);

@@ -1,6 +1,10 @@
-//! The chain hash: the same on every replica whatever the engine and the grouping, and different as soon as a row differs.
+//! The chain hash: the same on every replica whatever the engine and the grouping, and different as
+//! soon as a row differs.
 
-use crate::world::{Bench, World, accept, digest, bootstrap, job, mine, outcome, parts, record, set, sign, submit, take};
+use crate::world::{
+    Bench, World, accept, bootstrap, digest, job, mine, outcome, parts, record, set, sign, submit,
+    take,
+};
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::kv::{Batch, Direction, Span, Table};
 use saltern_store::{Item, Payload, Snapshots, StoreHealth, Tables};
@@ -20,7 +24,9 @@ fn life(world: &mut World) -> Vec<Item> {
         let intent = job(world.now, round, &[1, 2, 3], 10_000);
         items.push(world.item(Command::Job(JobCommand::Open { job: sign(&intent) })));
         items.push(world.item(take(intent.jid, 1)));
-        items.push(world.item(record(2, parts(intent.jid, &outcome(&format!("round {round}"), true)))));
+        items.push(
+            world.item(record(2, parts(intent.jid, &outcome(&format!("round {round}"), true)))),
+        );
         items.push(world.item(mine(3, "network.ip_addrs", Some(json!([round])), (1, round))));
         items.push(world.item(Command::Tick));
         items.push(world.entry(Payload::Blank));
@@ -78,7 +84,9 @@ fn bend(bench: &Bench, table: Table, number: usize) {
 
 #[test]
 fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
-    for (table, number) in [(Table::Returns, 5), (Table::Mine, 0), (Table::Progress, 11), (Table::Requests, 0)] {
+    for (table, number) in
+        [(Table::Returns, 5), (Table::Mine, 0), (Table::Progress, 11), (Table::Requests, 0)]
+    {
         for bench in Bench::both() {
             let sound = Bench::memory();
             let mut worlds = [World::new(&bench), World::new(&sound)];
@@ -86,16 +94,21 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
                 let items = life(world);
                 world.state.apply(&items).unwrap();
                 // A request id, so that there is a first answer.
-                let item =
-                    world.item_as(Some(saltern_wire::RequestId::from_bytes([4; 16])), set("job_ttl_ms", json!(7)));
+                let item = world.item_as(
+                    Some(saltern_wire::RequestId::from_bytes([4; 16])),
+                    set("job_ttl_ms", json!(7)),
+                );
                 world.state.apply(&[item]).unwrap();
                 world.state.flush().unwrap();
             }
             let [bent, sound] = &mut worlds;
             let health = StoreHealth::new();
-            bent.state = Tables::open(Bench::memory().engine, &bench.dir("elsewhere"), health.clone()).unwrap();
+            bent.state =
+                Tables::open(Bench::memory().engine, &bench.dir("elsewhere"), health.clone())
+                    .unwrap();
             bend(&bench, table, number);
-            bent.state = Tables::open(bench.engine.clone(), &bench.dir("state"), health.clone()).unwrap();
+            bent.state =
+                Tables::open(bench.engine.clone(), &bench.dir("state"), health.clone()).unwrap();
             let mut differ = false;
             for _ in 0..4 {
                 for world in [&mut *bent, &mut *sound] {
@@ -121,10 +134,14 @@ fn the_hash_travels_with_a_snapshot() {
         let mut from = World::new(&source);
         let items = life(&mut from);
         from.state.apply(&items).unwrap();
-        let sending = Snapshots::open(source.engine.clone(), &source.dir("snapshots"), StoreHealth::new()).unwrap();
+        let sending =
+            Snapshots::open(source.engine.clone(), &source.dir("snapshots"), StoreHealth::new())
+                .unwrap();
         let made = sending.create(&from.state).unwrap();
         assert!(made.manifest.chain.is_some());
-        let receiving = Snapshots::open(target.engine.clone(), &target.dir("snapshots"), StoreHealth::new()).unwrap();
+        let receiving =
+            Snapshots::open(target.engine.clone(), &target.dir("snapshots"), StoreHealth::new())
+                .unwrap();
         let incoming = receiving.receive(made.manifest.clone()).unwrap();
         for piece in incoming.missing().unwrap() {
             let bytes = sending.read_chunk(&made.manifest.id, &piece.file, 0, 1 << 24).unwrap();
@@ -137,7 +154,12 @@ fn the_hash_travels_with_a_snapshot() {
         for state in [&from.state, &to] {
             state.apply(std::slice::from_ref(&tick)).unwrap();
         }
-        assert_eq!(to.checks(), from.state.checks(), "{}: it goes on where the other one is", source.name);
+        assert_eq!(
+            to.checks(),
+            from.state.checks(),
+            "{}: it goes on where the other one is",
+            source.name
+        );
     }
 }
 
@@ -158,5 +180,8 @@ fn the_scrub_comes_round() {
     seen.dedup();
     assert_eq!(seen.len(), 12, "every entry has a hash of its own");
     assert_ne!(digest(&world.state), before);
-    assert!(world.state.job(&JobId::mint(LogicalTime::ZERO, 1)).unwrap().is_none(), "it can be read");
+    assert!(
+        world.state.job(&JobId::mint(LogicalTime::ZERO, 1)).unwrap().is_none(),
+        "it can be read"
+    );
 }

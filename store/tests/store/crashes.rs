@@ -1,11 +1,11 @@
-//! The power is cut at every single step of receiving, installing and making a snapshot; each time the machine comes back
-//! with the old or the new, whole, and finishes what was begun.
+//! The power is cut at every single step of receiving, installing and making a snapshot; each time
+//! the machine comes back with the old or the new, whole, and finishes what was begun.
 
 use crate::world::{BEGIN, Bench, World, digest, outcome, parts, record};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::{Engine, FixedFile, Kind, Kv};
-use saltern_store::{Manifest, Snapshots, StoreHealth, StoreError, Tables};
+use saltern_store::{Manifest, Snapshots, StoreError, StoreHealth, Tables};
 use saltern_wire::LogicalTime;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +21,11 @@ impl Failing {
     fn step(&self, path: &Path) -> Result<(), StoreError> {
         let spend = |left: u64| left.checked_sub(1);
         let spent = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, spend);
-        let cut = |_| StoreError::Engine { doing: "writing", path: path.into(), cause: "the power is cut".into() };
+        let cut = |_| StoreError::Engine {
+            doing: "writing",
+            path: path.into(),
+            cause: "the power is cut".into(),
+        };
         spent.map(drop).map_err(cut)
     }
 }
@@ -122,7 +126,11 @@ impl Machine {
 }
 
 /// Receives and installs everything; stops at the first error.
-fn take_over(engine: &Arc<dyn Engine>, from: &Snapshots, manifest: &Manifest) -> Result<(), StoreError> {
+fn take_over(
+    engine: &Arc<dyn Engine>,
+    from: &Snapshots,
+    manifest: &Manifest,
+) -> Result<(), StoreError> {
     let state = Tables::open(engine.clone(), &at("state"), StoreHealth::new())?;
     let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new())?;
     let whole = snapshots.current().filter(|current| current.manifest == *manifest);
@@ -147,7 +155,8 @@ fn receiving_and_installing_survive_a_power_cut_at_every_step() {
     source.enrol(&["new1"]);
     let jid = source.open(0, &[1]);
     source.run(record(1, parts(jid, &outcome(&"x".repeat(5000), true)))).unwrap();
-    let sending = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
+    let sending =
+        Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
     let manifest = sending.create(&source.state).unwrap().manifest;
     let new = digest(&source.state);
     let old = {
@@ -178,16 +187,23 @@ fn making_a_snapshot_survives_a_power_cut_at_every_step() {
     for steps in 0.. {
         let machine = Machine::new();
         let engine = machine.plain();
-        let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new()).unwrap();
-        let mut world =
-            World { state: machine.state(&engine), next: 5, now: LogicalTime::from_unix_micros(BEGIN + 99) };
+        let snapshots =
+            Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new()).unwrap();
+        let mut world = World {
+            state: machine.state(&engine),
+            next: 5,
+            now: LogicalTime::from_unix_micros(BEGIN + 99),
+        };
         let first = snapshots.create(&world.state).unwrap();
         world.run(Command::Tick).unwrap();
         let failing = machine.failing_after(steps);
         let second = Snapshots::open(failing, &at("snapshots"), StoreHealth::new())
             .and_then(|snapshots| snapshots.create(&world.state));
         machine.disk.crash();
-        let held = Snapshots::open(machine.plain(), &at("snapshots"), StoreHealth::new()).unwrap().current().unwrap();
+        let held = Snapshots::open(machine.plain(), &at("snapshots"), StoreHealth::new())
+            .unwrap()
+            .current()
+            .unwrap();
         match second {
             Ok(second) => {
                 assert_eq!(held, second);

@@ -1,9 +1,12 @@
-//! Environments of files: one winner of two pushes, what stays usable, and what a late proposal may not do.
+//! Environments of files: one winner of two pushes, what stays usable, and what a late proposal may
+//! not do.
 
 use crate::world::{Bench, World, bootstrap, job, outcome, parts, record, sign};
 use saltern_store::command::{Applied, Command, FilesCommand, JobCommand};
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::environment::{Advance, ENVIRONMENTS_MAX, FileRevision, REVISIONS_KEPT, Source, SourceKind};
+use saltern_wire::environment::{
+    Advance, ENVIRONMENTS_MAX, FileRevision, REVISIONS_KEPT, Source, SourceKind,
+};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, MasterId};
@@ -65,7 +68,8 @@ fn push(world: &mut World, numbers: impl IntoIterator<Item = u8>) {
 
 /// A job that names the current revisions.
 fn state_run(world: &World, slot: u64) -> (JobId, Command) {
-    let job = Job { revisions: Some(world.state.revisions()), ..job(world.now, slot, &[1], 60_000) };
+    let job =
+        Job { revisions: Some(world.state.revisions()), ..job(world.now, slot, &[1], 60_000) };
     (job.jid, Command::Job(JobCommand::Open { job: sign(&job) }))
 }
 
@@ -80,7 +84,10 @@ fn of_two_pushes_one_wins_also_when_the_same_files_are_current_again() {
     let mut world = bootstrapped(&Bench::memory());
     let first = advance(&world, 9);
     push(&mut world, [1]);
-    refused(propose(&mut world, first), "another change of files/base came first (master 1 moved it to 0101");
+    refused(
+        propose(&mut world, first),
+        "another change of files/base came first (master 1 moved it to 0101",
+    );
     let slow = advance(&world, 9);
     push(&mut world, [2, 1]);
     refused(propose(&mut world, slow), "yours was not made");
@@ -94,7 +101,10 @@ fn a_proposal_counts_only_while_its_holders_do() {
     let late = held_by(&world, 1, advance(&world, 1));
     world.pass(31);
     refused(world.run(late), "was not made current, because it reached the log too late");
-    refused(world.run(held_by(&world, 2, advance(&world, 1))), "master 2, which had a copy, left the cluster");
+    refused(
+        world.run(held_by(&world, 2, advance(&world, 1))),
+        "master 2, which had a copy, left the cluster",
+    );
     assert_eq!(current(&world), None);
 }
 
@@ -114,7 +124,11 @@ fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
         assert!(world.state.is_usable(TREE, commit(1)) && !world.state.is_usable(TREE, commit(10)));
 
         let previous = current(&world).unwrap().version;
-        let remove = Command::Files(FilesCommand::Remove { tree: TREE, environment: Environment::base(), previous });
+        let remove = Command::Files(FilesCommand::Remove {
+            tree: TREE,
+            environment: Environment::base(),
+            previous,
+        });
         world.run(remove.clone()).unwrap();
         refused(world.run(remove), "it was removed");
         assert_eq!((current(&world), world.state.usable(TREE)), (None, [commit(1)].into()));
@@ -132,8 +146,12 @@ fn an_environment_that_forgets_a_revision_falls_back_with_its_sources() {
     push(&mut world, [1]);
     let first = current(&world);
     push(&mut world, [2, 3]);
-    let forget = |lost: &[(TreeKind, ObjectId)]| Command::Files(FilesCommand::Forget { lost: lost.to_vec() });
-    world.run(forget(&[(TREE, commit(2)), (TREE, commit(3)), (TreeKind::Pillar, commit(1))])).unwrap();
+    let forget = |lost: &[(TreeKind, ObjectId)]| {
+        Command::Files(FilesCommand::Forget { lost: lost.to_vec() })
+    };
+    world
+        .run(forget(&[(TREE, commit(2)), (TREE, commit(3)), (TreeKind::Pillar, commit(1))]))
+        .unwrap();
     assert_eq!(current(&world), first);
     world.run(forget(&[(TREE, commit(1))])).unwrap();
     assert_eq!(world.state.environments(), []);
@@ -162,7 +180,10 @@ fn environments_and_their_sources_are_bounded() {
         "would have 0 sources: give it 1 to 128, with names of at most 512 bytes",
     );
 
-    let named = |number: usize| Advance { environment: Environment::new(format!("e{number}")).unwrap(), ..new.clone() };
+    let named = |number: usize| Advance {
+        environment: Environment::new(format!("e{number}")).unwrap(),
+        ..new.clone()
+    };
     for number in 0..240 {
         propose(&mut world, named(number)).unwrap();
     }
@@ -172,5 +193,8 @@ fn environments_and_their_sources_are_bounded() {
     for number in 240..ENVIRONMENTS_MAX {
         world.run_as(admin.clone(), held_by(&world, 1, named(number))).unwrap();
     }
-    refused(world.run_as(admin, held_by(&world, 1, new)), "which is the limit: remove one before you add base");
+    refused(
+        world.run_as(admin, held_by(&world, 1, new)),
+        "which is the limit: remove one before you add base",
+    );
 }

@@ -1,11 +1,12 @@
-//! Frozen bytes: what a released version has written must be readable for ever. From the first release on a fixture is
-//! never changed, only added.
+//! Frozen bytes: what a released version has written must be readable for ever. From the first
+//! release on a fixture is never changed, only added.
 //!
 //! `UPDATE_FIXTURES=1 cargo nextest run --workspace --test store` writes the ones that are missing.
 
 use crate::world::{
-    BEGIN, Bench, World, accept, affirm, cluster, current, delete, deliver, digest, master_list, facts, bootstrap_at, here,
-    id, job, mine, outcome, parts, public_key, record, reject, set, sign, submit, take,
+    BEGIN, Bench, World, accept, affirm, bootstrap_at, cluster, current, delete, deliver, digest,
+    facts, here, id, job, master_list, mine, outcome, parts, public_key, record, reject, set, sign,
+    submit, take,
 };
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand, Proposal};
 use saltern_store::{Snapshots, StoreHealth};
@@ -25,14 +26,20 @@ fn families() -> Vec<(&'static str, Command)> {
         ("key_reject", reject("web1")),
         ("key_delete", delete("web1")),
         ("minion_facts", facts("web1", 7, "debian")),
-        ("job_open", Command::Job(JobCommand::Open { job: sign(&job(opened, 1, &[1, 2, 70_000], 60_000)) })),
+        (
+            "job_open",
+            Command::Job(JobCommand::Open { job: sign(&job(opened, 1, &[1, 2, 70_000], 60_000)) }),
+        ),
         ("job_accept", take(jid, 2)),
         ("job_record", record(2, parts(jid, &outcome("true", true)))),
         ("job_deliver", deliver(jid, 1, 2)),
         ("mine_report", mine(2, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))),
         ("mine_affirm", affirm(2, "network.ip_addrs", (7, 3), (7, 4))),
         ("master_found", bootstrap_at(LEVEL)),
-        ("master_token", Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 })),
+        (
+            "master_token",
+            Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 }),
+        ),
         (
             "master_join",
             Command::Master(MasterCommand::Join {
@@ -43,7 +50,9 @@ fn families() -> Vec<(&'static str, Command)> {
         ),
         (
             "master_directory",
-            Command::Master(MasterCommand::MasterList { master_list: master_list(1, 2, &[(1, "alpha"), (2, "beta")]) }),
+            Command::Master(MasterCommand::MasterList {
+                master_list: master_list(1, 2, &[(1, "alpha"), (2, "beta")]),
+            }),
         ),
         (
             "master_rejoin",
@@ -78,7 +87,8 @@ fn proposals_of_earlier_versions_are_read() {
         if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
             std::fs::write(&path, saltern_wire::encode(&proposal)).unwrap();
         }
-        let frozen = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let frozen =
+            std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         assert_eq!(saltern_wire::decode::<Proposal>(&frozen).unwrap(), proposal, "{name}");
     }
 }
@@ -90,7 +100,11 @@ fn populated(bench: &Bench) -> World {
     world.enrol(&["web1", "web2"]);
     world.run(submit("web3")).unwrap();
     world
-        .run(Command::Key(KeyCommand::Submit { minion: id("web1"), public_key: public_key("web1", 1), source: None }))
+        .run(Command::Key(KeyCommand::Submit {
+            minion: id("web1"),
+            public_key: public_key("web1", 1),
+            source: None,
+        }))
         .unwrap();
     // These would undo or repeat what the others do.
     let later = ["master_found", "master_rejoin", "mine_affirm", "master_refound", "job_deliver"];
@@ -105,7 +119,9 @@ fn populated(bench: &Bench) -> World {
     world.run(record(2, long[..1].to_vec())).unwrap();
     world.run(record(3, parts(jid, &outcome("one", true)))).unwrap();
     world.run(record(3, parts(jid, &outcome("two", true)))).unwrap();
-    world.run(record(2, parts(JobId::mint(LogicalTime::ZERO, 3), &outcome("orphan", true)))).unwrap();
+    world
+        .run(record(2, parts(JobId::mint(LogicalTime::ZERO, 3), &outcome("orphan", true))))
+        .unwrap();
     world
 }
 
@@ -117,7 +133,9 @@ fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
     let path = here("fixtures").join("state-1.bin");
     let live = bench.dir("state").join("state-1");
     if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
-        let snapshots = Snapshots::open(made.engine.clone(), &made.dir("snapshots"), StoreHealth::new()).unwrap();
+        let snapshots =
+            Snapshots::open(made.engine.clone(), &made.dir("snapshots"), StoreHealth::new())
+                .unwrap();
         let made = snapshots.create(&world.state).unwrap();
         let file = &made.manifest.files[0];
         let bytes = snapshots.read_chunk(&made.manifest.id, &file.name, 0, 1 << 24).unwrap();

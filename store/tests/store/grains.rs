@@ -16,7 +16,8 @@ fn enrolled(bench: &Bench) -> World {
 fn report(world: &mut World, incarnation: u64, grains: &Value) -> LogicalTime {
     world.pass(2);
     let facts = grains.as_object().unwrap().clone();
-    let command = MinionCommand::Facts { minion: id("web"), incarnation, version: "0.1.0".into(), facts };
+    let command =
+        MinionCommand::Facts { minion: id("web"), incarnation, version: "0.1.0".into(), facts };
     world.run(Command::Minion(command)).unwrap();
     world.pass(2);
     world.now
@@ -49,7 +50,8 @@ fn grains_before_too_many_changes_or_another_incarnation_are_unknown() {
     let bench = Bench::memory();
     let mut world = enrolled(&bench);
 
-    let times: Vec<_> = (0..=33).map(|number| report(&mut world, 1, &json!({"number": number}))).collect();
+    let times: Vec<_> =
+        (0..=33).map(|number| report(&mut world, 1, &json!({"number": number}))).collect();
     assert_eq!(grains_at(&world, times[0]), None);
     assert_eq!(grains_at(&world, times[1]), Some(json!({"number": 1})));
 

@@ -23,15 +23,28 @@ fn keys(rows: &[Row]) -> Vec<&str> {
 fn rows_are_read_in_order_within_their_span() {
     for bench in Bench::both() {
         let kv = bench.engine.open_state(&bench.dir("kv")).unwrap();
-        put(kv.as_ref(), Table::Jobs, &[("b", "2"), ("d", "4"), ("a", "1"), ("c", "3"), ("ca", "3a")]);
+        put(
+            kv.as_ref(),
+            Table::Jobs,
+            &[("b", "2"), ("d", "4"), ("a", "1"), ("c", "3"), ("ca", "3a")],
+        );
         put(kv.as_ref(), Table::Keys, &[("b", "other")]);
         put(kv.as_ref(), Table::Timeline, &[("b", "other")]);
-        let scan = |span: &Span, direction, limit| kv.scan(Table::Jobs, span, direction, limit).unwrap();
+        let scan =
+            |span: &Span, direction, limit| kv.scan(Table::Jobs, span, direction, limit).unwrap();
         let all = scan(&Span::all(), Direction::Forward, 99);
         assert_eq!(keys(&all), ["a", "b", "c", "ca", "d"], "{}", bench.name);
-        assert_eq!(keys(&scan(&Span::all(), Direction::Backward, 2)), ["d", "ca"], "{}", bench.name);
+        assert_eq!(
+            keys(&scan(&Span::all(), Direction::Backward, 2)),
+            ["d", "ca"],
+            "{}",
+            bench.name
+        );
         assert_eq!(keys(&scan(&Span::between("b", "d"), Direction::Forward, 99)), ["b", "c", "ca"]);
-        assert_eq!(keys(&scan(&Span::between("b", "d"), Direction::Backward, 99)), ["ca", "c", "b"]);
+        assert_eq!(
+            keys(&scan(&Span::between("b", "d"), Direction::Backward, 99)),
+            ["ca", "c", "b"]
+        );
         assert_eq!(keys(&scan(&Span::prefix("c"), Direction::Backward, 99)), ["ca", "c"]);
         assert!(scan(&Span::between("d", "b"), Direction::Forward, 99).is_empty());
         assert!(scan(&Span::all(), Direction::Forward, 0).is_empty());
@@ -51,7 +64,9 @@ fn long_tables_are_read_whole_in_both_directions() {
         kv.write(batch).unwrap();
         let read = |direction| {
             let rows = kv.scan(Table::Returns, &Span::all(), direction, usize::MAX).unwrap();
-            rows.iter().map(|(key, _)| u32::from_be_bytes(key.as_slice().try_into().unwrap())).collect::<Vec<_>>()
+            rows.iter()
+                .map(|(key, _)| u32::from_be_bytes(key.as_slice().try_into().unwrap()))
+                .collect::<Vec<_>>()
         };
         assert!(read(Direction::Forward).into_iter().eq(0..1000), "{}", bench.name);
         assert!(read(Direction::Backward).into_iter().eq((0..1000).rev()), "{}", bench.name);

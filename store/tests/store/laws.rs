@@ -1,8 +1,8 @@
 //! Properties: whatever the commands are, these hold.
 
 use crate::world::{
-    BEGIN, Bench, World, accept, delete, digest, facts, id, job, mine, outcome, parts, public_key, record, reject,
-    sign, submit, take,
+    BEGIN, Bench, World, accept, delete, digest, facts, id, job, mine, outcome, parts, public_key,
+    record, reject, sign, submit, take,
 };
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::test_runner::{Config, TestRunner};
@@ -35,7 +35,11 @@ type Move = (Step, u64, Option<u8>);
 
 fn step() -> impl Strategy<Value = Step> {
     let name = 0..NAMES.len();
-    let kind = prop_oneof![Just(OutcomeKind::Finished), Just(OutcomeKind::Interrupted), Just(OutcomeKind::Refused)];
+    let kind = prop_oneof![
+        Just(OutcomeKind::Finished),
+        Just(OutcomeKind::Interrupted),
+        Just(OutcomeKind::Refused)
+    ];
     prop_oneof![
         2 => (name.clone(), 0..2u8).prop_map(|(name, key)| Step::Submit(name, key)),
         3 => name.clone().prop_map(Step::Accept),
@@ -59,7 +63,8 @@ fn history() -> impl Strategy<Value = Vec<Move>> {
     proptest::collection::vec((step(), seconds, request), 1..60)
 }
 
-/// The jid of a slot: the same whenever it is opened, so that returns find it, and early ones come before it.
+/// The jid of a slot: the same whenever it is opened, so that returns find it, and early ones come
+/// before it.
 fn jid(slot: u64) -> JobId {
     JobId::mint(LogicalTime::from_unix_micros(BEGIN), slot)
 }
@@ -76,7 +81,8 @@ fn command(step: &Step, now: LogicalTime) -> Command {
         Step::Delete(name) => delete(NAMES[*name]),
         Step::Facts(name, incarnation) => facts(NAMES[*name], *incarnation, "debian"),
         Step::Open { slot, targets, ttl_ms } => {
-            let intent = saltern_wire::job::Job { jid: jid(*slot), ..job(now, *slot, targets, *ttl_ms) };
+            let intent =
+                saltern_wire::job::Job { jid: jid(*slot), ..job(now, *slot, targets, *ttl_ms) };
             Command::Job(JobCommand::Open { job: sign(&intent) })
         }
         Step::Take { slot, ordinal } => take(jid(*slot), *ordinal),
@@ -85,7 +91,9 @@ fn command(step: &Step, now: LogicalTime) -> Command {
             let outcome = Outcome { kind: *kind, ..outcome(&value.to_string(), success) };
             record(*ordinal, parts(jid(*slot), &outcome))
         }
-        Step::Mine { ordinal, value, stamp } => mine(*ordinal, "f", value.map(|value| json!(value)), *stamp),
+        Step::Mine { ordinal, value, stamp } => {
+            mine(*ordinal, "f", value.map(|value| json!(value)), *stamp)
+        }
         Step::Tick => Command::Tick,
     }
 }
@@ -100,7 +108,9 @@ fn play(world: &mut World, (step, seconds, request): &Move) -> AppliedEntry {
 /// Runs `law` over `cases` histories. The seed is fixed: what passes here passes everywhere.
 fn check(cases: u32, law: impl Fn(Vec<Move>)) {
     let config = Config { cases, failure_persistence: None, ..Config::default() };
-    let rng = proptest::test_runner::TestRng::deterministic_rng(proptest::test_runner::RngAlgorithm::ChaCha);
+    let rng = proptest::test_runner::TestRng::deterministic_rng(
+        proptest::test_runner::RngAlgorithm::ChaCha,
+    );
     let mut runner = TestRunner::new_with_rng(config, rng);
     let run = |moves| {
         law(moves);
@@ -121,7 +131,8 @@ fn equal_histories_make_equal_bytes_on_both_engines() {
             assert_eq!(first.applied, second.applied);
             assert_eq!(first.effects, second.effects);
             if number % 20 == 19 {
-                // Reopening in the middle changes nothing: what is in memory is what is on the disk.
+                // Reopening in the middle changes nothing: what is in memory is what is on the
+                // disk.
                 drop(two.state);
                 two.state = rocks.state();
             }
@@ -141,21 +152,32 @@ fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
             for slot in 0..6 {
                 let Some(job) = world.state.job(&jid(slot)).unwrap() else { continue };
                 let standing = world.state.progress(&jid(slot)).unwrap();
-                assert!(standing.iter().map(|(ordinal, ..)| ordinal.0).eq(&job.expected), "each minion once");
+                assert!(
+                    standing.iter().map(|(ordinal, ..)| ordinal.0).eq(&job.expected),
+                    "each minion once"
+                );
                 let owing = standing.iter().filter(|(.., progress)| owes(*progress)).count();
-                assert_eq!(owing == 0, job.done.is_some(), "done when no minion owes an answer: {standing:?}");
+                assert_eq!(
+                    owing == 0,
+                    job.done.is_some(),
+                    "done when no minion owes an answer: {standing:?}"
+                );
                 assert_eq!(world.state.open_jobs().contains(&jid(slot)), job.done.is_none());
                 for (ordinal, _, progress) in standing {
                     let returned = world.state.return_of(&jid(slot), ordinal).unwrap();
                     assert_eq!(returned.is_some(), has_result(progress), "{progress:?}");
-                    let owed = world.state.open_jobs_for(ordinal).iter().any(|owed| owed.jid == jid(slot));
+                    let owed =
+                        world.state.open_jobs_for(ordinal).iter().any(|owed| owed.jid == jid(slot));
                     assert_eq!(owed, owes(progress));
                     now.insert((jid(slot), ordinal), progress);
                 }
             }
             for (key, progress) in &now {
                 let was = before.get(key).copied().unwrap_or(Progress::Waiting);
-                assert!(may_follow(was, *progress), "{key:?}: {was:?} became {progress:?} by {step:?}");
+                assert!(
+                    may_follow(was, *progress),
+                    "{key:?}: {was:?} became {progress:?} by {step:?}"
+                );
             }
             before = now;
         }
@@ -174,8 +196,12 @@ fn may_follow(was: Progress, is: Progress) -> bool {
     was == is
         || match was {
             Progress::Waiting => true,
-            Progress::Accepted => has_result(is) || matches!(is, Progress::Unreachable | Progress::Cancelled),
-            Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Killed => has_result(is),
+            Progress::Accepted => {
+                has_result(is) || matches!(is, Progress::Unreachable | Progress::Cancelled)
+            }
+            Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Killed => {
+                has_result(is)
+            }
             // Batch jobs have their own laws.
             Progress::Held | Progress::Skipped | Progress::Superseded => false,
             Progress::Returned | Progress::Failed | Progress::Interrupted => false,
@@ -227,6 +253,9 @@ fn numbers_are_given_once_and_refusals_leave_nothing() {
                 assert_eq!(name, minion.as_str());
             }
         }
-        assert!(names.keys().map(|ordinal| ordinal.0).eq(1..=names.len() as u32), "dense from 1: {names:?}");
+        assert!(
+            names.keys().map(|ordinal| ordinal.0).eq(1..=names.len() as u32),
+            "dense from 1: {names:?}"
+        );
     });
 }

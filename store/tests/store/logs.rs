@@ -5,7 +5,7 @@ use crate::world::Bench;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::{Batch, Direction, Engine, Span, Table};
 use saltern_store::log::Done;
-use saltern_store::{FlushBy, Log, StoreHealth, StoreError};
+use saltern_store::{FlushBy, Log, StoreError, StoreHealth};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -186,9 +186,16 @@ fn entries_beyond_the_tail_come_from_the_disk() {
 }
 
 /// Changes one stored row of a log that is not open.
-fn bend(engine: &dyn Engine, dir: &Path, table: Table, number: usize, change: impl Fn(&mut Vec<u8>)) {
+fn bend(
+    engine: &dyn Engine,
+    dir: &Path,
+    table: Table,
+    number: usize,
+    change: impl Fn(&mut Vec<u8>),
+) {
     let kv = engine.open_log(dir).unwrap();
-    let (key, mut row) = kv.scan(table, &Span::all(), Direction::Forward, 99).unwrap().swap_remove(number);
+    let (key, mut row) =
+        kv.scan(table, &Span::all(), Direction::Forward, 99).unwrap().swap_remove(number);
     change(&mut row);
     let mut batch = Batch::default();
     if row.is_empty() {

@@ -1,11 +1,12 @@
-//! The durable mark: what a log that has lost its end, or is an older copy, looks like when it is opened.
+//! The durable mark: what a log that has lost its end, or is an older copy, looks like when it is
+//! opened.
 
 use crate::entry::{Entry, entries, entry};
 use crate::world::Bench;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::log::Done;
-use saltern_store::{FlushBy, Log, StoreHealth, StoreError};
+use saltern_store::{FlushBy, Log, StoreError, StoreHealth};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 
@@ -78,10 +79,15 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
     let older = disk.copy();
     synced(|done| log.save_vote(b"vote 2".to_vec(), done));
     disk.crash();
-    assert_eq!(open(&disk, dir, FlushBy::Caller).unwrap().vote(), Some(b"vote 2".to_vec()), "a crash loses nothing");
+    assert_eq!(
+        open(&disk, dir, FlushBy::Caller).unwrap().vote(),
+        Some(b"vote 2".to_vec()),
+        "a crash loses nothing"
+    );
     disk.put_back(&dir.join("log"), &older);
     assert!(refused(&disk, dir).contains("lost its end"));
-    // With an older mark the older log looks whole: a data directory must not be restored from a copy.
+    // With an older mark the older log looks whole: a data directory must not be restored from a
+    // copy.
     disk.put_back(&dir.join("mark"), &older);
     assert_eq!(open(&disk, dir, FlushBy::Caller).unwrap().vote(), None);
 }
@@ -100,7 +106,8 @@ fn after_a_power_loss_in_a_burst_the_mark_is_at_most_16_groups_behind() {
     assert!(refused(&lost, dir).contains("lost its end"));
 }
 
-/// A log of the same number of groups that holds another vote, or other entries, than the mark says.
+/// A log of the same number of groups that holds another vote, or other entries, than the mark
+/// says.
 #[test]
 fn a_log_of_the_same_generation_must_say_the_same() {
     let dir = Path::new("m");
@@ -112,7 +119,9 @@ fn a_log_of_the_same_generation_must_say_the_same() {
         drop(log);
         disk
     };
-    let vote = |vote: &'static [u8]| move |log: &Log<Entry>| synced(|done| log.save_vote(vote.to_vec(), done));
+    let vote = |vote: &'static [u8]| {
+        move |log: &Log<Entry>| synced(|done| log.save_vote(vote.to_vec(), done))
+    };
     let other = Entry { index: 4, text: "another".into() };
     let one = make(&vote(b"one"));
     for (log, says) in [
@@ -150,10 +159,16 @@ fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
                 &|log, done| log.append(entries(21..=22), done),
             ];
             for (number, step) in steps.into_iter().enumerate() {
-                let log = open(engine, &dir, flush).unwrap_or_else(|error| panic!("before step {number}: {error}"));
+                let log = open(engine, &dir, flush)
+                    .unwrap_or_else(|error| panic!("before step {number}: {error}"));
                 synced(|done| step(&log, done));
             }
-            assert_eq!(open(engine, &dir, flush).unwrap().read(.., None).unwrap(), entries(21..=22), "{}", bench.name);
+            assert_eq!(
+                open(engine, &dir, flush).unwrap().read(.., None).unwrap(),
+                entries(21..=22),
+                "{}",
+                bench.name
+            );
         }
     }
 }

@@ -1,7 +1,9 @@
-//! Results that were kept for their time are forgotten, give the disk back, and do not slow down what is read meanwhile.
+//! Results that were kept for their time are forgotten, give the disk back, and do not slow down
+//! what is read meanwhile.
 //!
-//! The short form runs with the suite; `RETENTION_RETURNS=1000000 cargo nextest run -p saltern-store --no-capture retention` writes as many
-//! returns as one likes and prints its figures; `RETENTION_BYTES=1000` makes each of them longer.
+//! The short form runs with the suite; `RETENTION_RETURNS=1000000 cargo nextest run -p
+//! saltern-store --no-capture retention` writes as many returns as one likes and prints its
+//! figures; `RETENTION_BYTES=1000` makes each of them longer.
 
 use crate::world::{Bench, World, accept, bootstrap, id, job, outcome, parts, sign, submit};
 use saltern_store::command::{Command, JobCommand};
@@ -50,7 +52,10 @@ fn populated(bench: &Bench) -> World {
 fn noise(slot: u64, number: u32) -> String {
     let bytes = std::env::var("RETENTION_BYTES").map_or(64, |text| text.parse().unwrap());
     let mut noise = vec![0; bytes / 2];
-    blake3::Hasher::new().update(format!("{slot} of {number}").as_bytes()).finalize_xof().fill(&mut noise);
+    blake3::Hasher::new()
+        .update(format!("{slot} of {number}").as_bytes())
+        .finalize_xof()
+        .fill(&mut noise);
     noise.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -121,12 +126,17 @@ fn a_million_returns_come_and_go() {
     world.state.flush().unwrap();
     let full = disk_use(&dir);
     let read_full = reading(&world.state, &newest);
-    assert!(full > start + 20 * jobs * u64::from(MINIONS), "{full} bytes are too few for {jobs} jobs");
+    assert!(
+        full > start + 20 * jobs * u64::from(MINIONS),
+        "{full} bytes are too few for {jobs} jobs"
+    );
 
     let begin = now();
     let snapshots = bench.dir("snapshots");
-    let made =
-        Snapshots::open(bench.engine.clone(), &snapshots, StoreHealth::new()).unwrap().create(&world.state).unwrap();
+    let made = Snapshots::open(bench.engine.clone(), &snapshots, StoreHealth::new())
+        .unwrap()
+        .create(&world.state)
+        .unwrap();
     let snapshot = now().saturating_sub(begin);
     drop(world.state);
     let begin = now();
@@ -163,7 +173,10 @@ fn a_million_returns_come_and_go() {
         });
         println!("{figures}");
     }
-    assert!(end <= start + start / 5, "{start} bytes at the start, {full} with the returns, {end} at the end");
+    assert!(
+        end <= start + start / 5,
+        "{start} bytes at the start, {full} with the returns, {end} at the end"
+    );
 }
 
 #[test]
@@ -174,21 +187,26 @@ fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
         for slot in 0..12 {
             world.pass(60);
             // One is never answered, and one a day later than the others.
-            let jid = if slot % 5 == 3 { world.open(slot, &[1, 2]) } else { answered(&mut world, slot) };
+            let jid =
+                if slot % 5 == 3 { world.open(slot, &[1, 2]) } else { answered(&mut world, slot) };
             jids.push(jid);
         }
         let open = jids[3];
         let late = jids[8];
-        let accepted = vec![(open, Ordinal(1)), (late, Ordinal(1)), (open, Ordinal(2)), (late, Ordinal(2))];
+        let accepted =
+            vec![(open, Ordinal(1)), (late, Ordinal(1)), (open, Ordinal(2)), (late, Ordinal(2))];
         world.run(Command::Job(JobCommand::Accept { accepted })).unwrap();
         world.pass(23 * 3600);
         for ordinal in [1, 2] {
             let part = parts(late, &outcome("late", true)).remove(0);
-            world.run(Command::Job(JobCommand::Record { returns: vec![(Ordinal(ordinal), part)] })).unwrap();
+            world
+                .run(Command::Job(JobCommand::Record { returns: vec![(Ordinal(ordinal), part)] }))
+                .unwrap();
         }
         world.pass(2 * 3600);
         world.run(Command::Tick).unwrap();
-        let held: Vec<_> = world.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid).collect();
+        let held: Vec<_> =
+            world.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid).collect();
         assert_eq!(held, [late, open], "{}", bench.name);
         assert_eq!(world.state.returns(&late).unwrap().len(), 2);
         assert_eq!(world.state.job(&open).unwrap().unwrap().accepted.len(), 2);
@@ -204,7 +222,8 @@ fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
         assert_eq!(world.state.digest().unwrap(), before);
         world.pass(24 * 3600);
         world.run(Command::Tick).unwrap();
-        let held: Vec<_> = world.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid).collect();
+        let held: Vec<_> =
+            world.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid).collect();
         assert_eq!(held, [open], "{}", bench.name);
         assert_eq!(world.state.name_of(Ordinal(1)), Some(id("web1.example.org")));
     }
@@ -243,7 +262,8 @@ fn the_first_page_of_jobs_costs_the_same_however_many_there_are() {
         world.open(slot % 100, &[1 + u32::try_from(slot % 500).unwrap()]);
     }
     world.state.flush().unwrap();
-    // The best of five of each, in the same moments: a page that read all jobs would take as long as all of them.
+    // The best of five of each, in the same moments: a page that read all jobs would take as long
+    // as all of them.
     let time = |jobs: usize| {
         let begin = now();
         assert_eq!(world.state.jobs(None, jobs, false).unwrap().len(), jobs);
@@ -254,5 +274,9 @@ fn the_first_page_of_jobs_costs_the_same_however_many_there_are() {
     let all = all.iter().min();
     assert!(page < all, "the first page took {page:?}, all 5,000 jobs {all:?}");
     let before = world.state.jobs(None, 4_900, false).unwrap().last().unwrap().jid;
-    assert_eq!(world.state.jobs(Some(before), 1_000, false).unwrap().len(), 100, "the last page is there as well");
+    assert_eq!(
+        world.state.jobs(Some(before), 1_000, false).unwrap().len(),
+        100,
+        "the last page is there as well"
+    );
 }

@@ -1,7 +1,8 @@
-//! A data directory on a disk that lies: whichever bit flips, the master refuses, or everything that was synced is there.
+//! A data directory on a disk that lies: whichever bit flips, the master refuses, or everything
+//! that was synced is there.
 //!
-//! By default a few bits of every file are flipped, always the same ones. `SALTERN_ROT_FLIPS=500` flips that many of each
-//! file, `SALTERN_ROT_SEED=7` others; the figures are printed.
+//! By default a few bits of every file are flipped, always the same ones. `SALTERN_ROT_FLIPS=500`
+//! flips that many of each file, `SALTERN_ROT_SEED=7` others; the figures are printed.
 
 use crate::entry::{Entry, entries, entry};
 use crate::world::{BEGIN, World, bootstrap, outcome, parts, record};
@@ -19,7 +20,8 @@ const FLIPS: usize = 2;
 /// Longest piece of a snapshot that is read at once.
 const PIECE: usize = 1 << 20;
 
-/// A data directory as a master leaves it: its log in tables and in the write-ahead log, its state, two snapshots.
+/// A data directory as a master leaves it: its log in tables and in the write-ahead log, its state,
+/// two snapshots.
 pub struct Data {
     pub dir: tempfile::TempDir,
     pub truth: Truth,
@@ -37,7 +39,8 @@ pub struct Truth {
     pub tables: BTreeMap<String, [u8; 32]>,
 }
 
-/// A directory in memory where there is one: what is tested here is not the disk, and it syncs thousands of times.
+/// A directory in memory where there is one: what is tested here is not the disk, and it syncs
+/// thousands of times.
 pub fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
@@ -74,7 +77,8 @@ impl Data {
         snapshots.create(&world.state).unwrap();
         log.purge(5, b"position 5".to_vec(), Box::new(|result| result.unwrap()));
         drop((log, world, snapshots));
-        // What the first opening left in the write-ahead log stands in tables now; what comes next does not yet.
+        // What the first opening left in the write-ahead log stands in tables now; what comes next
+        // does not yet.
         let Stores { log, state, .. } = open(dir.path()).unwrap();
         append(&log, 31..=50);
         log.save_committed(b"committed 49".to_vec());
@@ -124,7 +128,14 @@ impl Truth {
         let tables = made.files.into_iter().filter(|file| file.name.ends_with(".sst"));
         let tables = tables.map(|file| (file.name, file.digest)).collect();
         let purged = log.purged().map(|purged| purged.index);
-        Ok(Self { entries: log.read(.., None)?, vote: log.vote(), purged, digest, snapshots: files, tables })
+        Ok(Self {
+            entries: log.read(.., None)?,
+            vote: log.vote(),
+            purged,
+            digest,
+            snapshots: files,
+            tables,
+        })
     }
 }
 
@@ -150,7 +161,10 @@ pub fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
             if found.path().is_dir() {
                 dirs.push(found.path());
             } else {
-                all.push((found.path().strip_prefix(dir).unwrap().into(), found.metadata().unwrap().len()));
+                all.push((
+                    found.path().strip_prefix(dir).unwrap().into(),
+                    found.metadata().unwrap().len(),
+                ));
             }
         }
     }
@@ -184,7 +198,9 @@ pub fn judge(dir: &Path, truth: &Truth, harm: &str) -> Outcome {
         Ok(Ok(found)) => {
             // Compacted tables have other names: those that have not been are compared.
             let tables = found.tables.iter().filter(|(name, _)| truth.tables.contains_key(*name));
-            tables.for_each(|(name, digest)| assert_eq!(truth.tables[name], *digest, "{harm}: {name} would travel"));
+            tables.for_each(|(name, digest)| {
+                assert_eq!(truth.tables[name], *digest, "{harm}: {name} would travel")
+            });
             let found = Truth { tables: truth.tables.clone(), ..found };
             assert_eq!(found, *truth, "{harm}: something else is served");
             Outcome::Same
@@ -198,7 +214,8 @@ pub fn judge(dir: &Path, truth: &Truth, harm: &str) -> Outcome {
             Outcome::Refused
         }
     };
-    // The check may find more: a master does not read an older snapshot, or a row that is never asked for.
+    // The check may find more: a master does not read an older snapshot, or a row that is never
+    // asked for.
     assert!(outcome == Outcome::Same || !report.is_sound(), "{harm}: the check finds {report:#?}");
     outcome
 }
@@ -209,7 +226,9 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, [u8; 32]> {
 }
 
 fn wish(name: &str, otherwise: usize) -> usize {
-    std::env::var(name).map_or(otherwise, |wish| wish.parse().unwrap_or_else(|_| panic!("{name}={wish} is no number")))
+    std::env::var(name).map_or(otherwise, |wish| {
+        wish.parse().unwrap_or_else(|_| panic!("{name}={wish} is no number"))
+    })
 }
 
 #[test]
@@ -227,7 +246,8 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
             let stride = len / flips.min(len);
             let at = number * stride + dice % stride;
             let bit = (dice >> 32) as u8 % 8;
-            let harm = format!("seed {seed}, bit {bit} of byte {at} of {} ({len} bytes)", file.display());
+            let harm =
+                format!("seed {seed}, bit {bit} of byte {at} of {} ({len} bytes)", file.display());
             let copy = data.copy();
             flip(&copy.path().join(&file), at, bit);
             let outcome = judge(copy.path(), &data.truth, &harm);
@@ -238,6 +258,9 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
     println!("seed {seed}, {flips} flips a file: {figures:?}");
     for dir in ["log", "state", "snapshots"] {
         let found = |outcome| figures.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
-        assert!(found(Outcome::Refused) + found(Outcome::Caught) > 0, "no flip in {dir} was noticed: {figures:?}");
+        assert!(
+            found(Outcome::Refused) + found(Outcome::Caught) > 0,
+            "no flip in {dir} was noticed: {figures:?}"
+        );
     }
 }

@@ -1,7 +1,9 @@
 //! A data directory on a disk that lies, one kind of harm at a time.
 
 use crate::entry::{Entry, entries};
-use crate::rot::{Data, Outcome, Truth, append, copy_tree, files, flip, temp_dir, judge, open, verify};
+use crate::rot::{
+    Data, Outcome, Truth, append, copy_tree, files, flip, judge, open, temp_dir, verify,
+};
 use crate::world::{World, bootstrap};
 use saltern_store::command::Command;
 use saltern_store::kv::Engine;
@@ -12,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-/// The one file below `dir` whose name ends with `ending` and whose content has `needle`, and where it has it.
+/// The one file below `dir` whose name ends with `ending` and whose content has `needle`, and where
+/// it has it.
 fn find(dir: &Path, ending: &str, needle: &[u8]) -> (PathBuf, u64) {
     let paths = files(dir).into_iter().map(|(path, _)| dir.join(path));
     let hit = paths.filter(|path| path.to_string_lossy().ends_with(ending)).find_map(|path| {
@@ -25,8 +28,9 @@ fn find(dir: &Path, ending: &str, needle: &[u8]) -> (PathBuf, u64) {
 
 fn largest(dir: &Path, ending: &str) -> (PathBuf, u64) {
     let found = files(dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(ending));
-    let (path, len) =
-        found.max_by_key(|(_, len)| *len).unwrap_or_else(|| panic!("no {ending} in {}", dir.display()));
+    let (path, len) = found
+        .max_by_key(|(_, len)| *len)
+        .unwrap_or_else(|| panic!("no {ending} in {}", dir.display()));
     (dir.join(path), len)
 }
 
@@ -47,7 +51,10 @@ fn a_bit_of_a_log_entry_or_vote_in_a_table() {
     // All of it moves into tables when it is opened.
     drop(open(data.dir.path()).unwrap());
     let log = data.dir.path().join("log");
-    let tables: Vec<_> = files(&log).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(".sst")).collect();
+    let tables: Vec<_> = files(&log)
+        .into_iter()
+        .filter(|(path, _)| path.to_string_lossy().ends_with(".sst"))
+        .collect();
     assert!(tables.len() >= 2, "{tables:?}");
     for (table, len) in tables {
         // A table begins with its rows.
@@ -117,14 +124,17 @@ fn the_list_of_files_and_its_name() {
         for (name, at) in [("CURRENT", 3), ("MANIFEST", 20)] {
             let copy = data.copy();
             let dir = copy.path().join(part);
-            let found = files(&dir).into_iter().find(|(path, _)| path.to_string_lossy().starts_with(name));
+            let found =
+                files(&dir).into_iter().find(|(path, _)| path.to_string_lossy().starts_with(name));
             flip(&dir.join(found.unwrap().0), at, 0);
             assert_eq!(judge(copy.path(), &data.truth, name), Outcome::Refused, "{name} of {part}");
         }
         let copy = data.copy();
         std::fs::remove_file(copy.path().join(part).join("CURRENT")).unwrap();
         assert_eq!(judge(copy.path(), &data.truth, "no CURRENT"), Outcome::Refused, "{part}");
-        let tables = |dir: &Path| files(&dir.join(part)).iter().filter(|(path, _)| path.ends_with(".sst")).count();
+        let tables = |dir: &Path| {
+            files(&dir.join(part)).iter().filter(|(path, _)| path.ends_with(".sst")).count()
+        };
         assert_eq!(tables(copy.path()), tables(data.dir.path()), "and nothing was removed");
     }
     let copy = data.copy();
@@ -139,7 +149,8 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     let dir = temp_dir();
     let Stores { log, state, snapshots, .. } = open(dir.path()).unwrap();
     append(&log, 1..=20);
-    let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
+    let mut world =
+        World { state, next: 1, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
     world.run(bootstrap()).unwrap();
     world.state.flush().unwrap();
     drop(world);
@@ -149,7 +160,8 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
         drop((log, snapshots));
         open(dir.path()).unwrap()
     };
-    let mut world = World { state, next: 2, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
+    let mut world =
+        World { state, next: 2, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
     world.enrol(&["a", "b"]);
     world.state.flush().unwrap();
     assert_eq!(world.state.applied_index(), 5);
@@ -165,7 +177,10 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     log.purge(4, b"4".to_vec(), Box::new(|result| result.unwrap()));
     drop((log, state));
     let report = verify(dir.path());
-    assert!(report.cause().is_some_and(|cause| cause.contains("but the log begins behind entry 4")), "{report:?}");
+    assert!(
+        report.cause().is_some_and(|cause| cause.contains("but the log begins behind entry 4")),
+        "{report:?}"
+    );
     let refused = open(dir.path()).err().expect("entries 2 to 4 are nowhere").to_string();
     assert!(refused.contains("there is no snapshot"), "{refused}");
 }
@@ -186,25 +201,31 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     let report = verify(data.dir.path());
     let item = report.items.iter().find(|item| item.name.contains(&current.manifest.id)).unwrap();
     assert_eq!(item.verdict, Verdict::Corrupt, "{item:?}");
-    let manifest = data.dir.path().join("snapshots").join(format!("{}.manifest", current.manifest.id));
+    let manifest =
+        data.dir.path().join("snapshots").join(format!("{}.manifest", current.manifest.id));
     drop(snapshots);
     flip(&path, len / 2, 1);
     flip(&manifest, 30, 1);
     assert_eq!(judge(data.dir.path(), &data.truth, "the manifest"), Outcome::Refused);
 }
 
-/// The worst of them: the bit flips in a table of the running state. It must not get a digest and travel.
+/// The worst of them: the bit flips in a table of the running state. It must not get a digest and
+/// travel.
 #[test]
 fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
     let data = Data::new();
-    // A range of rows that is gone, with its bytes still in a table below: they are checked as well.
+    // A range of rows that is gone, with its bytes still in a table below: they are checked as
+    // well.
     let Stores { state, snapshots, health, .. } = open(data.dir.path()).unwrap();
     let next = state.applied_index() + 1;
-    let mut world = World { state, next, now: LogicalTime::from_unix_micros(crate::world::BEGIN + 1) };
+    let mut world =
+        World { state, next, now: LogicalTime::from_unix_micros(crate::world::BEGIN + 1) };
     world.run(Command::Tick).unwrap();
     world.state.flush().unwrap();
     let dir = data.dir.path().join("state/state-1");
-    for (table, len) in files(&dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(".sst")) {
+    for (table, len) in
+        files(&dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(".sst"))
+    {
         let path = dir.join(table);
         flip(&path, len / 10, 3);
         let refused = snapshots.create(&world.state).expect_err(&path.display().to_string());
@@ -234,7 +255,9 @@ fn a_directory_that_is_open_is_not_checked() {
     let data = Data::new();
     let stores = open(data.dir.path()).unwrap();
     let mut looks = std::process::Command::new(std::env::current_exe().unwrap());
-    looks.args(["--exact", "rot_cases::a_directory_that_is_open_is_not_checked"]).env(DIR, data.dir.path());
+    looks
+        .args(["--exact", "rot_cases::a_directory_that_is_open_is_not_checked"])
+        .env(DIR, data.dir.path());
     let output = looks.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     drop(stores);
@@ -251,7 +274,10 @@ fn an_empty_directory_is_sound_and_says_so() {
     let dir = temp_dir();
     let report = verify(dir.path());
     assert!(report.is_sound() && report.cause().is_none(), "{report:?}");
-    assert!(report.items.iter().all(|item| matches!(item.verdict, Verdict::Absent | Verdict::Sound)), "{report:?}");
+    assert!(
+        report.items.iter().all(|item| matches!(item.verdict, Verdict::Absent | Verdict::Sound)),
+        "{report:?}"
+    );
     assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none(), "and nothing is made in it");
     let memory = Arc::new(saltern_store::kv::memory::MemoryEngine::new());
     let at = Path::new("m");
@@ -271,7 +297,10 @@ fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
     let write = |log: &Log<Entry>, index: u64| {
         let (sender, done) = channel();
         let text = format!("entry {index} {}", "x".repeat(LARGE));
-        log.append(vec![Entry { index, text }], Box::new(move |result| sender.send(result).unwrap()));
+        log.append(
+            vec![Entry { index, text }],
+            Box::new(move |result| sender.send(result).unwrap()),
+        );
         done.recv().unwrap().unwrap();
     };
     (1..=60).for_each(|index| write(&log, index));

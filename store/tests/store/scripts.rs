@@ -1,25 +1,26 @@
-//! Golden scripts: every command family as a script, on both engines at once. What they print is compared with each other
-//! and with the files in `tests/scripts`.
+//! Golden scripts: every command family as a script, on both engines at once. What they print is
+//! compared with each other and with the files in `tests/scripts`.
 //!
-//! Commands: see [`Stage::perform`]. Every command takes `request=N`; `pass SECONDS` moves the clock, and
-//! `lead SECONDS` does so with the ticks of a leader; jobs and tokens have names.
+//! Commands: see [`Stage::perform`]. Every command takes `request=N`; `pass SECONDS` moves the
+//! clock, and `lead SECONDS` does so with the ticks of a leader; jobs and tokens have names.
 
 use crate::world::{
-    Bench, World, ca, digest, master_list, facts, fingerprint, bootstrap, here, id, identity, job, mine, outcome, parts,
-    public_key, set, sign,
+    Bench, World, bootstrap, ca, digest, facts, fingerprint, here, id, identity, job, master_list,
+    mine, outcome, parts, public_key, set, sign,
 };
 use goldenscript::{ArgumentConsumer, Context};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
-    Command, Effect, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand, Reply, SecretCommand,
+    Command, Effect, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand, Reply,
+    SecretCommand,
 };
 use saltern_store::secret::DrawnSecret;
+use saltern_wire::batch::{BatchPolicy, WHOLE_MS};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::key::KeyRecord;
 use saltern_wire::master::MasterState;
 use saltern_wire::mine::MineStamp;
-use saltern_wire::batch::{BatchPolicy, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Map, MasterId, Ordinal, RequestId, Value};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -69,8 +70,12 @@ impl Stage {
     fn reply(&self, reply: &Reply) -> String {
         match reply {
             Reply::Done => "done".into(),
-            Reply::Keys(keys) => format!("keys [{}]", keys.iter().map(key).collect::<Vec<_>>().join(", ")),
-            Reply::Opened { jid, minions } => format!("opened {} for {minions:?}", self.job_name(*jid)),
+            Reply::Keys(keys) => {
+                format!("keys [{}]", keys.iter().map(key).collect::<Vec<_>>().join(", "))
+            }
+            Reply::Opened { jid, minions } => {
+                format!("opened {} for {minions:?}", self.job_name(*jid))
+            }
             Reply::Recorded(verdicts) => format!("{verdicts:?}"),
             Reply::Joined { master } => format!("master {master}"),
             Reply::Token { expires } => format!("until +{}s", expires.since(self.begin).as_secs()),
@@ -83,40 +88,61 @@ impl Stage {
             Effect::Key { record, deleted: true } => format!("key {} is gone", key(record)),
             Effect::JobOpened { jid, .. } => format!("job {} is open", self.job_name(*jid)),
             Effect::JobAccepted { accepted } => {
-                let all =
-                    accepted.iter().map(|(jid, ordinal)| format!("{} by {}", self.job_name(*jid), self.name(*ordinal)));
+                let all = accepted.iter().map(|(jid, ordinal)| {
+                    format!("{} by {}", self.job_name(*jid), self.name(*ordinal))
+                });
                 format!("accepted {}", all.collect::<Vec<_>>().join(", "))
             }
             Effect::Returned { record } => {
-                format!("{} returned {} for {}", record.minion, record.outcome.value, self.job_name(record.jid))
+                format!(
+                    "{} returned {} for {}",
+                    record.minion,
+                    record.outcome.value,
+                    self.job_name(record.jid)
+                )
             }
             Effect::Settled { jid, ordinal, progress } => {
                 format!("{} is {progress:?} for {}", self.name(*ordinal), self.job_name(*jid))
             }
             Effect::Released { jid, ordinals } => {
-                let names: Vec<_> = ordinals.iter().map(|number| self.name(Ordinal(number))).collect();
+                let names: Vec<_> =
+                    ordinals.iter().map(|number| self.name(Ordinal(number))).collect();
                 format!("the turn of {} has come for {}", names.join(", "), self.job_name(*jid))
             }
             Effect::JobStands { jid, stand, by } => {
                 let by = by.as_deref().unwrap_or("its rule");
-                format!("job {} by {by}: paused {}, ending {:?}", self.job_name(*jid), stand.paused, stand.end_reason)
+                format!(
+                    "job {} by {by}: paused {}, ending {:?}",
+                    self.job_name(*jid),
+                    stand.paused,
+                    stand.end_reason
+                )
             }
             Effect::JobDone { jid } => format!("job {} is done", self.job_name(*jid)),
             Effect::Facts { minion } => format!("facts of {minion}"),
-            Effect::Mine { minion, functions } => format!("mine of {minion}: {}", functions.join(", ")),
+            Effect::Mine { minion, functions } => {
+                format!("mine of {minion}: {}", functions.join(", "))
+            }
             Effect::MasterList { master_list } => {
                 let listed = master_list.peek().unwrap();
-                let names: Vec<_> =
-                    listed.masters.iter().map(|master| format!("{}={}", master.id, master.name)).collect();
+                let names: Vec<_> = listed
+                    .masters
+                    .iter()
+                    .map(|master| format!("{}={}", master.id, master.name))
+                    .collect();
                 format!("master list {}.{}: {}", listed.generation, listed.version, names.join(" "))
             }
             Effect::Settings { settings } => {
-                let default = serde_json::to_value(saltern_wire::settings::Settings::default()).unwrap();
-                let mut changed: Map = serde_json::from_value(serde_json::to_value(settings).unwrap()).unwrap();
+                let default =
+                    serde_json::to_value(saltern_wire::settings::Settings::default()).unwrap();
+                let mut changed: Map =
+                    serde_json::from_value(serde_json::to_value(settings).unwrap()).unwrap();
                 changed.retain(|name, value| *value != default[name]);
                 format!("settings {}", Value::from(changed))
             }
-            Effect::Files { tree, environment, commit } => format!("{tree}/{environment} at {commit:?}"),
+            Effect::Files { tree, environment, commit } => {
+                format!("{tree}/{environment} at {commit:?}")
+            }
             Effect::Replaced => "everything".into(),
         }
     }
@@ -127,7 +153,10 @@ impl Stage {
     }
 
     fn name(&self, ordinal: Ordinal) -> String {
-        self.worlds[0].state.name_of(ordinal).map_or_else(|| format!("#{ordinal}"), |name| name.to_string())
+        self.worlds[0]
+            .state
+            .name_of(ordinal)
+            .map_or_else(|| format!("#{ordinal}"), |name| name.to_string())
     }
 
     fn ordinal(&self, name: &str) -> Fallible<u32> {
@@ -145,7 +174,11 @@ impl Stage {
     }
 
     /// Turns a script's line into a command; `None` if it is a question.
-    fn command(&mut self, verb: &str, args: &mut ArgumentConsumer<'_>) -> Fallible<Option<Command>> {
+    fn command(
+        &mut self,
+        verb: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Fallible<Option<Command>> {
         let command = match verb {
             "tick" => Command::Tick,
             "submit" => {
@@ -160,7 +193,10 @@ impl Stage {
             "accept" | "reject" | "delete" => {
                 let number: u8 = args.take_key("key").unwrap_or("0").parse()?;
                 let names = rest(args);
-                let keys = names.iter().map(|name| (id(name), public_key(name, number).fingerprint())).collect();
+                let keys = names
+                    .iter()
+                    .map(|name| (id(name), public_key(name, number).fingerprint()))
+                    .collect();
                 let by = "ops".into();
                 Command::Key(match verb {
                     "accept" => KeyCommand::Accept { keys, by },
@@ -188,7 +224,8 @@ impl Stage {
             }
             "return" => self.record(args)?,
             "mine" => {
-                let stamp = args.take_key("stamp").unwrap_or("1.1").split_once('.').ok_or("stamp=I.C")?;
+                let stamp =
+                    args.take_key("stamp").unwrap_or("1.1").split_once('.').ok_or("stamp=I.C")?;
                 let stamp = (stamp.0.parse()?, stamp.1.parse()?);
                 let ordinal = self.ordinal(next(args)?)?;
                 match args.next_key() {
@@ -198,7 +235,8 @@ impl Stage {
             }
             "affirm" => {
                 let mut stamp = |name| -> Fallible<MineStamp> {
-                    let (incarnation, counter) = args.take_key(name).unwrap_or("1.1").split_once('.').ok_or("I.C")?;
+                    let (incarnation, counter) =
+                        args.take_key(name).unwrap_or("1.1").split_once('.').ok_or("I.C")?;
                     Ok(MineStamp { incarnation: incarnation.parse()?, counter: counter.parse()? })
                 };
                 let held = stamp("held")?;
@@ -214,16 +252,30 @@ impl Stage {
                 let uses = args.take_key("uses").unwrap_or("1");
                 let ttl_ms = ttl.parse::<u64>()? * 1000;
                 let uses = uses.parse()?;
-                Command::Master(MasterCommand::Token { secret_hash: hash(next(args)?), ttl_ms, uses })
+                Command::Master(MasterCommand::Token {
+                    secret_hash: hash(next(args)?),
+                    ttl_ms,
+                    uses,
+                })
             }
             "draw" => {
                 let epoch = next(args)?.parse()?;
-                let listed = self.worlds[0].state.master_list().ok_or("there is no cluster")?.peek()?;
+                let listed =
+                    self.worlds[0].state.master_list().ok_or("there is no cluster")?.peek()?;
                 let drawer = &listed.masters[0];
-                let drawn = DrawnSecret::new(epoch, vec![7], &listed, drawer.id, &identity(&drawer.name, 0));
+                let drawn = DrawnSecret::new(
+                    epoch,
+                    vec![7],
+                    &listed,
+                    drawer.id,
+                    &identity(&drawer.name, 0),
+                );
                 Command::Secret(SecretCommand::Draw(drawn))
             }
-            "rotate" => Command::Secret(SecretCommand::Rotate { epoch: next(args)?.parse()?, secret_check: vec![7] }),
+            "rotate" => Command::Secret(SecretCommand::Rotate {
+                epoch: next(args)?.parse()?,
+                secret_check: vec![7],
+            }),
             "join" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
                 let secret_hash = hash(next(args)?);
@@ -247,11 +299,13 @@ impl Stage {
                 while let Some((id, name)) = args.next_key() {
                     masters.push((id.parse()?, name.into()));
                 }
-                let masters: Vec<(u64, &str)> = masters.iter().map(|(id, name)| (*id, name.as_str())).collect();
+                let masters: Vec<(u64, &str)> =
+                    masters.iter().map(|(id, name)| (*id, name.as_str())).collect();
                 let mut master_list = master_list(generation, version, &masters);
                 if let Some(joining) = joining {
                     let mut listed = master_list.peek()?;
-                    for master in listed.masters.iter_mut().filter(|master| master.id.0 == joining) {
+                    for master in listed.masters.iter_mut().filter(|master| master.id.0 == joining)
+                    {
                         master.state = MasterState::Joining;
                     }
                     master_list = Signed::new(&listed, &ca());
@@ -286,7 +340,8 @@ impl Stage {
             }),
         };
         let name = next(args)?;
-        let ordinals = rest(args).iter().map(|name| self.ordinal(name)).collect::<Fallible<Vec<_>>>()?;
+        let ordinals =
+            rest(args).iter().map(|name| self.ordinal(name)).collect::<Fallible<Vec<_>>>()?;
         let slot = self.jobs.len() as u64 + 1;
         let whole = if batch_policy.is_some() { WHOLE_MS } else { ttl * 1000 };
         let mut intent = job(self.worlds[0].now, slot, &ordinals, whole);
@@ -323,7 +378,8 @@ impl Stage {
         let mut lines: Vec<String> = Vec::new();
         match verb {
             "keys" => lines.extend(state.keys().iter().chain(&state.denied()?).map(key)),
-            "accepted" => lines.extend(state.accepted().iter().map(|(ordinal, name)| format!("{ordinal} {name}"))),
+            "accepted" => lines
+                .extend(state.accepted().iter().map(|(ordinal, name)| format!("{ordinal} {name}"))),
             "grains" => lines.push(match state.facts(&id(next(args)?))? {
                 None => "none".into(),
                 Some(facts) => format!(
@@ -335,20 +391,30 @@ impl Stage {
             }),
             "progress" => {
                 let all = state.progress(&self.jid(next(args)?))?;
-                lines.extend(all.iter().map(|(ordinal, name, progress)| format!("{ordinal} {name} {progress:?}")));
+                lines.extend(
+                    all.iter()
+                        .map(|(ordinal, name, progress)| format!("{ordinal} {name} {progress:?}")),
+                );
             }
             "returns" => {
                 let all = state.returns(&self.jid(next(args)?))?;
-                lines.extend(all.iter().map(|record| format!("{} {}", record.minion, record.outcome.value)));
+                lines.extend(
+                    all.iter().map(|record| format!("{} {}", record.minion, record.outcome.value)),
+                );
             }
             "orphans" => {
                 let all = state.orphans(&self.jid(next(args)?), 10)?;
-                lines.extend(all.iter().map(|part| format!("{} part {:?}", part.minion, part.part)));
+                lines
+                    .extend(all.iter().map(|part| format!("{} part {:?}", part.minion, part.part)));
             }
             "owed" => {
                 let owed = state.open_jobs_for(Ordinal(self.ordinal(next(args)?)?));
                 lines.extend(owed.iter().map(|owed| {
-                    format!("{} {}", self.job_name(owed.jid), if owed.accepted { "accepted" } else { "not accepted" })
+                    format!(
+                        "{} {}",
+                        self.job_name(owed.jid),
+                        if owed.accepted { "accepted" } else { "not accepted" }
+                    )
                 }));
             }
             "jobs" => lines.extend(state.jobs(None, 99, false)?.iter().map(|job| {
@@ -358,11 +424,19 @@ impl Stage {
             "values" => {
                 let all = state.mine(&state.accepted_ordinals(), next(args)?)?;
                 lines.extend(all.iter().map(|entry| {
-                    format!("{} {} at {}.{}", entry.minion, entry.value, entry.stamp.incarnation, entry.stamp.counter)
+                    format!(
+                        "{} {} at {}.{}",
+                        entry.minion, entry.value, entry.stamp.incarnation, entry.stamp.counter
+                    )
                 }));
             }
             "masters" => {
-                lines.extend(state.masters()?.iter().map(|master| format!("{} {}", master.master, master.name)));
+                lines.extend(
+                    state
+                        .masters()?
+                        .iter()
+                        .map(|master| format!("{} {}", master.master, master.name)),
+                );
             }
             "due" => lines.push(match state.next_due()? {
                 Some(due) => format!("+{}s", due.since(self.begin).as_secs()),
@@ -427,7 +501,11 @@ fn key(record: &KeyRecord) -> String {
     let number = record.ordinal.map(|ordinal| format!("#{ordinal} ")).unwrap_or_default();
     let print = record.fingerprint().to_string();
     let by = record.decided_by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
-    let own = if record.fingerprint() == fingerprint(record.minion.as_str()) { "" } else { " (another key)" };
+    let own = if record.fingerprint() == fingerprint(record.minion.as_str()) {
+        ""
+    } else {
+        " (another key)"
+    };
     format!("{number}{} {:?} {}{own}{by}", record.minion, record.state, &print[..8])
 }
 

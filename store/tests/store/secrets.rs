@@ -1,8 +1,10 @@
-//! The state secret's number: who asks for a new one, when it is in force, and what ends with the old one; and what a removed
-//! master may still do.
+//! The state secret's number: who asks for a new one, when it is in force, and what ends with the
+//! old one; and what a removed master may still do.
 
-use crate::world::{Bench, World, master_list, bootstrap_at, identity, job, public_key, sign};
-use saltern_store::command::{Applied, Command, JobCommand, MasterCommand, CommandError, Reply, SecretCommand};
+use crate::world::{Bench, World, bootstrap_at, identity, job, master_list, public_key, sign};
+use saltern_store::command::{
+    Applied, Command, CommandError, JobCommand, MasterCommand, Reply, SecretCommand,
+};
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_store::secret::DrawnSecret;
 use saltern_store::view::Secrets;
@@ -18,10 +20,12 @@ fn rotate(epoch: u64) -> Command {
     Command::Secret(SecretCommand::Rotate { epoch, secret_check: vec![7; 60] })
 }
 
-/// Commits to the secret `epoch` in the name of the master `drawer`, with the key of the master `signer`.
+/// Commits to the secret `epoch` in the name of the master `drawer`, with the key of the master
+/// `signer`.
 fn draw_as(world: &World, epoch: u64, drawer: u64, signer: &str) -> Command {
     let master_list = world.state.master_list().unwrap().peek().unwrap();
-    let drawn = DrawnSecret::new(epoch, vec![7; 60], &master_list, MasterId(drawer), &identity(signer, 0));
+    let drawn =
+        DrawnSecret::new(epoch, vec![7; 60], &master_list, MasterId(drawer), &identity(signer, 0));
     Command::Secret(SecretCommand::Draw(drawn))
 }
 
@@ -45,7 +49,11 @@ fn whole_key() -> Share {
 
 /// Puts a master list in place that [`whole_key`] has signed.
 fn put_signed_by_key(world: &mut World, version: u64, masters: &[(u64, &str)]) {
-    world.run(Command::Master(MasterCommand::MasterList { master_list: signed_by_key(version, masters) })).unwrap();
+    world
+        .run(Command::Master(MasterCommand::MasterList {
+            master_list: signed_by_key(version, masters),
+        }))
+        .unwrap();
 }
 
 fn signed_by_key(version: u64, masters: &[(u64, &str)]) -> Signed<MasterList> {
@@ -63,21 +71,34 @@ fn pair_with_key() -> World {
     }
     world.run(found).unwrap();
 
-    world.run(Command::Master(MasterCommand::Token { secret_hash: [5; 32], ttl_ms: 3_600_000, uses: 1 })).unwrap();
+    world
+        .run(Command::Master(MasterCommand::Token {
+            secret_hash: [5; 32],
+            ttl_ms: 3_600_000,
+            uses: 1,
+        }))
+        .unwrap();
     world.run(join("beta")).unwrap();
     put_signed_by_key(&mut world, 2, &[(1, "alpha"), (2, "beta")]);
     world
 }
 
 fn join(name: &str) -> Command {
-    Command::Master(MasterCommand::Join { secret_hash: [5; 32], name: name.into(), public_key: public_key(name, 0) })
+    Command::Master(MasterCommand::Join {
+        secret_hash: [5; 32],
+        name: name.into(),
+        public_key: public_key(name, 0),
+    })
 }
 
 /// Proposes `sharing`, with the commitments of dealers that hold `shares`.
 fn share(sharing: &Sharing, shares: &[Share]) -> Command {
     let Sharing { number, dealers, holders, .. } = sharing.clone();
-    let commitments =
-        dealers.iter().zip(shares).map(|(dealer, share)| DealerCommitment::new(share, *dealer, sharing)).collect();
+    let commitments = dealers
+        .iter()
+        .zip(shares)
+        .map(|(dealer, share)| DealerCommitment::new(share, *dealer, sharing))
+        .collect();
     Command::Secret(SecretCommand::Share { dealers, holders, number, commitments })
 }
 
@@ -93,7 +114,9 @@ fn shared(shares: &[Share]) -> Command {
 }
 
 fn put(world: &mut World, version: u64, masters: &[(u64, &str)]) -> Applied {
-    world.run(Command::Master(MasterCommand::MasterList { master_list: master_list(1, version, masters) }))
+    world.run(Command::Master(MasterCommand::MasterList {
+        master_list: master_list(1, version, masters),
+    }))
 }
 
 /// Masters alpha and beta, and a join token with a use left.
@@ -119,12 +142,22 @@ fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() 
         assert!(world.state.token_ends(&[5; 32]).unwrap().is_some());
         assert_refused(draw(&mut world, 2), "is not wanted as its successor");
         draw(&mut world, 1).unwrap();
-        assert!(matches!(world.run(rotate(2)), Err(CommandError::Conflict(_))), "one after the other");
+        assert!(
+            matches!(world.run(rotate(2)), Err(CommandError::Conflict(_))),
+            "one after the other"
+        );
         assert_eq!(world.run(rotate(1)), Ok(Reply::Done));
         assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 1, wanted: 1 });
         assert_eq!(world.state.ca().unwrap().secret_check, vec![7; 60]);
-        assert_eq!(world.state.token_ends(&[5; 32]).unwrap(), None, "its secret could be worked out");
-        assert!(matches!(world.run(rotate(1)), Err(CommandError::Conflict(_))), "of two leaders one wins");
+        assert_eq!(
+            world.state.token_ends(&[5; 32]).unwrap(),
+            None,
+            "its secret could be worked out"
+        );
+        assert!(
+            matches!(world.run(rotate(1)), Err(CommandError::Conflict(_))),
+            "of two leaders one wins"
+        );
     }
 }
 
@@ -141,7 +174,10 @@ fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
         put(&mut world, 3, &[(1, "alpha")]).unwrap();
 
         assert_refused(world.run(rotate(1)), "is not the one that the log has committed to");
-        assert_refused(world.run(drawn_before), "is not signed by a master of the current master list");
+        assert_refused(
+            world.run(drawn_before),
+            "is not signed by a master of the current master list",
+        );
         assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 2 });
     }
 }
@@ -168,12 +204,21 @@ fn a_removed_master_that_still_leads_cannot_choose_the_next_secret() {
 fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
     let mut world = pair(&Bench::memory());
     world.run(join("sleeper")).unwrap();
-    world.run(Command::Master(MasterCommand::Token { secret_hash: [5; 32], ttl_ms: 3_600_000, uses: 2 })).unwrap();
+    world
+        .run(Command::Master(MasterCommand::Token {
+            secret_hash: [5; 32],
+            ttl_ms: 3_600_000,
+            uses: 2,
+        }))
+        .unwrap();
 
     put(&mut world, 3, &[(1, "alpha")]).unwrap();
 
     for name in ["sleeper", "newcomer"] {
-        assert_refused(world.run(join(name)), "the state secret is being changed, which ends every join token");
+        assert_refused(
+            world.run(join(name)),
+            "the state secret is being changed, which ends every join token",
+        );
     }
     assert_eq!(world.state.masters().unwrap().len(), 1);
 }
@@ -213,7 +258,10 @@ fn a_sharing_is_bound_to_the_commitments_of_its_dealers() {
     let mut world = pair_with_key();
     let next = sharing(2, &[1], &[1, 2]);
     for wrong_shares in [vec![], vec![Share::whole(&[6; 32].into())]] {
-        assert_refused(world.run(share(&next, &wrong_shares)), "has no commitment that fits the share of the dealer");
+        assert_refused(
+            world.run(share(&next, &wrong_shares)),
+            "has no commitment that fits the share of the dealer",
+        );
     }
     assert_refused(
         world.run(share(&sharing(7, &[1], &[1, 2]), &[whole_key()])),
@@ -222,13 +270,17 @@ fn a_sharing_is_bound_to_the_commitments_of_its_dealers() {
     world.run(share(&next, &[whole_key()])).unwrap();
 
     // These are two points of a constant polynomial: they make up the key, but were never dealt.
-    assert!(matches!(world.run(shared(&[whole_key(), whole_key()])), Err(CommandError::Invalid(_))));
+    assert!(matches!(
+        world.run(shared(&[whole_key(), whole_key()])),
+        Err(CommandError::Invalid(_))
+    ));
 }
 
 #[test]
 fn one_report_of_wrong_dealing_is_kept_for_each_holder() {
     let mut world = pair_with_key();
-    let report = |dealer, witness| Accusation { dealer: MasterId(dealer), witness: MasterId(witness) };
+    let report =
+        |dealer, witness| Accusation { dealer: MasterId(dealer), witness: MasterId(witness) };
     let mut accuse = |accusation| world.run(Command::Secret(SecretCommand::Accuse(accusation)));
 
     assert_refused(accuse(report(2, 1)), "holds no share of the CA's key, so it has not dealt");
@@ -245,27 +297,50 @@ fn no_master_list_is_planned_by_which_one_master_passes_for_another() {
     let mut check = |forge: fn(&mut MasterList), words: &str| {
         let mut master_list = honest.clone();
         forge(&mut master_list);
-        let refused = world.run(Command::Master(MasterCommand::Plan { master_list })).unwrap_err().to_string();
+        let refused = world
+            .run(Command::Master(MasterCommand::Plan { master_list }))
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains(words), "{refused}");
     };
-    check(|next| next.masters[0].public_key = public_key("beta", 1), "joined with another key or name");
+    check(
+        |next| next.masters[0].public_key = public_key("beta", 1),
+        "joined with another key or name",
+    );
     check(|next| next.masters[0].name = "gamma".into(), "joined with another key or name");
-    check(|next| next.masters[1].endpoints.api = Address::new("master-1.x.Saltern.", 1), "ends in .saltern");
-    check(|next| next.masters[0].endpoints.api = Address::new("elsewhere", 1), "neither moves nor joins anew");
+    check(
+        |next| next.masters[1].endpoints.api = Address::new("master-1.x.Saltern.", 1),
+        "ends in .saltern",
+    );
+    check(
+        |next| next.masters[0].endpoints.api = Address::new("elsewhere", 1),
+        "neither moves nor joins anew",
+    );
     check(|next| next.masters[0].state = MasterState::Joining, "neither moves nor joins anew");
     check(|next| next.succeeds.push(next.cluster), "names former masters or clusters");
     check(
         |next| next.retired.push(Retired { id: MasterId(9), public_key: public_key("x", 0) }),
         "names former masters",
     );
-    assert_eq!(world.run(Command::Master(MasterCommand::Plan { master_list: honest })), Ok(Reply::Done));
+    assert_eq!(
+        world.run(Command::Master(MasterCommand::Plan { master_list: honest })),
+        Ok(Reply::Done)
+    );
 }
 
 #[test]
 fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_its_readers() {
     let set = |epoch: Option<u64>, readers: Option<&Readers>| {
-        let value = epoch.map(|epoch| SealedValue { epoch, key: public_key("data", 0), bytes: vec![1; 40] });
-        Command::Pillar(PillarCommand::SetSecret { name: "db".into(), value, readers: readers.cloned() })
+        let value = epoch.map(|epoch| SealedValue {
+            epoch,
+            key: public_key("data", 0),
+            bytes: vec![1; 40],
+        });
+        Command::Pillar(PillarCommand::SetSecret {
+            name: "db".into(),
+            value,
+            readers: readers.cloned(),
+        })
     };
     let readers = Readers { minions: vec!["db-*".into()], ..Readers::default() };
     for bench in Bench::both() {

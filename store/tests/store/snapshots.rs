@@ -1,10 +1,11 @@
-//! Snapshots: made, streamed, interrupted, resumed, installed; and what a crash in the middle leaves.
+//! Snapshots: made, streamed, interrupted, resumed, installed; and what a crash in the middle
+//! leaves.
 
 use crate::world::{Bench, World, current, digest, outcome, parts, record};
 use saltern_store::command::Command;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{Manifest, Receiving, Snapshot, Snapshots, StoreHealth, StoreError, Tables};
+use saltern_store::{Manifest, Receiving, Snapshot, Snapshots, StoreError, StoreHealth, Tables};
 use saltern_wire::LogicalTime;
 use std::path::Path;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ fn stream(from: &Snapshots, to: &Receiving, len: usize, chunks: usize) -> bool {
 
 /// Bytes that have come.
 fn here(receiving: &Receiving) -> u64 {
-    receiving.manifest().bytes() - receiving.missing().unwrap().iter().map(|piece| piece.len).sum::<u64>()
+    receiving.manifest().bytes()
+        - receiving.missing().unwrap().iter().map(|piece| piece.len).sum::<u64>()
 }
 
 #[test]
@@ -114,7 +116,8 @@ fn pieces_must_fit_where_they_are_said_to_belong() {
     let snapshots = snapshots(&bench);
     let made = snapshots.create(&from.state).unwrap();
     let other = Bench::memory();
-    let to = Snapshots::open(other.engine.clone(), &other.dir("snapshots"), StoreHealth::new()).unwrap();
+    let to =
+        Snapshots::open(other.engine.clone(), &other.dir("snapshots"), StoreHealth::new()).unwrap();
     let receiving = to.receive(made.manifest.clone()).unwrap();
     let file = &made.manifest.files[0];
     assert!(receiving.write_chunk("../escape", 0, b"x").is_err());
@@ -141,10 +144,14 @@ fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_g
             world.run(Command::Tick).unwrap();
         }
         let names = bench.engine.list(&bench.dir("snapshots")).unwrap();
-        let expect: Vec<_> = ids[1..].iter().flat_map(|id| [id.clone(), format!("{id}.manifest")]).collect();
+        let expect: Vec<_> =
+            ids[1..].iter().flat_map(|id| [id.clone(), format!("{id}.manifest")]).collect();
         assert_eq!(names, expect, "{}", bench.name);
         let first = first.unwrap();
-        assert!(matches!(snapshots.install(&world.state, &first), Err(StoreError::Snapshot { .. })));
+        assert!(matches!(
+            snapshots.install(&world.state, &first),
+            Err(StoreError::Snapshot { .. })
+        ));
         let file = &snapshots.current().unwrap().manifest.files[0].name;
         assert!(snapshots.read_chunk(&ids[1], file, 0, 10).is_ok());
         assert!(snapshots.read_chunk(&ids[0], file, 0, 10).is_err());
@@ -159,14 +166,18 @@ fn a_torn_snapshot_is_not_served() {
         let file = made.manifest.files.iter().find(|file| file.len > 0).unwrap();
         let path = bench.dir("snapshots").join(&made.manifest.id).join(&file.name);
         bench.engine.remove(&path).unwrap();
-        let refused = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).err().unwrap();
+        let refused =
+            Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
+                .err()
+                .unwrap();
         assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
         assert!(refused.to_string().contains(&file.name), "{refused}");
     }
 }
 
-/// On both engines: what the interruptions leave is laid out by hand. All points of interruption: [`crashes`](crate::crashes).
-/// A leader may send a snapshot while this master makes one of its own: the mix `crashes` met a checkpoint of which a file was gone.
+/// On both engines: what the interruptions leave is laid out by hand. All points of interruption:
+/// [`crashes`](crate::crashes). A leader may send a snapshot while this master makes one of its
+/// own: the mix `crashes` met a checkpoint of which a file was gone.
 #[test]
 fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
     let source = Bench::rocks();
@@ -209,10 +220,17 @@ fn what_an_interrupted_install_leaves_is_cleared_away() {
         for name in ["making", "00000000000000000009-0000000000000000"] {
             bench.engine.clone_dir(&from, &bench.dir("snapshots").join(name)).unwrap();
         }
-        let reopened = Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
+        let reopened =
+            Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
+                .unwrap();
         assert_eq!(reopened.current(), Some(made.clone()));
         let names = bench.engine.list(&bench.dir("snapshots")).unwrap();
-        assert_eq!(names, [made.manifest.id.clone(), format!("{}.manifest", made.manifest.id)], "{}", bench.name);
+        assert_eq!(
+            names,
+            [made.manifest.id.clone(), format!("{}.manifest", made.manifest.id)],
+            "{}",
+            bench.name
+        );
     }
 }
 
@@ -225,7 +243,8 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
     let disk = MemoryEngine::new();
     let engine: Arc<dyn Engine> = Arc::new(disk.clone());
     let open = || Tables::open(engine.clone(), Path::new("m/state"), StoreHealth::new()).unwrap();
-    let dir = || Snapshots::open(engine.clone(), Path::new("m/snapshots"), StoreHealth::new()).unwrap();
+    let dir =
+        || Snapshots::open(engine.clone(), Path::new("m/snapshots"), StoreHealth::new()).unwrap();
     let receiving = dir();
     let half = receiving.receive(made.manifest.clone()).unwrap();
     stream(&sending, &half, 500, 3);
@@ -257,12 +276,20 @@ fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
             snapshots.create(&world.state).unwrap();
         }
         let file = &first.files[0].name;
-        assert!(snapshots.read_chunk(&first.id, file, 0, 10).is_ok(), "{}: a slow receiver goes on", bench.name);
+        assert!(
+            snapshots.read_chunk(&first.id, file, 0, 10).is_ok(),
+            "{}: a slow receiver goes on",
+            bench.name
+        );
         drop(held);
         world.run(Command::Tick).unwrap();
         snapshots.create(&world.state).unwrap();
         assert!(snapshots.read_chunk(&first.id, file, 0, 10).is_err(), "{}", bench.name);
-        assert_eq!(bench.engine.list(&bench.dir("snapshots")).unwrap().len(), 4, "two, and what describes them");
+        assert_eq!(
+            bench.engine.list(&bench.dir("snapshots")).unwrap().len(),
+            4,
+            "two, and what describes them"
+        );
     }
 }
 
@@ -301,7 +328,12 @@ fn what_came_of_an_older_snapshot_does_not_travel_again() {
     from.run(Command::Tick).unwrap();
     let third = sending.create(&from.state).unwrap();
     let rest = receiving.receive(third.manifest.clone()).unwrap();
-    assert!(here(&rest) >= whole.len + half.len, "{} of {} bytes are here", here(&rest), third.manifest.bytes());
+    assert!(
+        here(&rest) >= whole.len + half.len,
+        "{} of {} bytes are here",
+        here(&rest),
+        third.manifest.bytes()
+    );
     assert!(stream(&sending, &rest, 100_000, 1000));
     receiving.install(&to, &rest.finish().unwrap()).unwrap();
     assert_eq!(digest(&to), digest(&from.state));
@@ -315,7 +347,8 @@ fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
     let items: Vec<_> = (0..400).map(|_| world.item(Command::Tick)).collect();
     let made = std::thread::scope(|scope| {
         let state = &world.state;
-        let making = scope.spawn(|| (0..4).map(|_| snapshots.create(state).unwrap()).collect::<Vec<_>>());
+        let making =
+            scope.spawn(|| (0..4).map(|_| snapshots.create(state).unwrap()).collect::<Vec<_>>());
         for pair in items.chunks(2) {
             state.apply(pair).unwrap();
         }
@@ -329,7 +362,8 @@ fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
     }
 }
 
-/// The mix `crashes` met a master that ended because its own snapshot was finished between receiving the leader's and installing it.
+/// The mix `crashes` met a master that ended because its own snapshot was finished between
+/// receiving the leader's and installing it.
 #[test]
 fn an_older_snapshot_that_is_finished_later_does_not_take_the_place_of_a_newer_one() {
     let source = Bench::memory();

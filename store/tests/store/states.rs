@@ -1,12 +1,12 @@
 //! The state as a whole: order, durability, rebuilding, time, bounds.
 
 use crate::world::{
-    BEGIN, Bench, World, accept, delete, digest, facts, fingerprint, id, job, mine, outcome, parts, public_key, record,
-    set, sign, submit, take,
+    BEGIN, Bench, World, accept, delete, digest, facts, fingerprint, id, job, mine, outcome, parts,
+    public_key, record, set, sign, submit, take,
 };
-use saltern_store::command::{Command, Effect, JobCommand, KeyCommand, CommandError, Reply};
+use saltern_store::command::{Command, CommandError, Effect, JobCommand, KeyCommand, Reply};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{Payload, StoreHealth, StoreError, Tables};
+use saltern_store::{Payload, StoreError, StoreHealth, Tables};
 use saltern_wire::job::{OutcomeKind, Progress, Recorded, ReturnPart};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
@@ -34,19 +34,26 @@ fn a_reopened_state_is_the_same_and_goes_on() {
         let jid = busy(&mut world);
         let members = world.entry(Payload::Membership(b"members".to_vec()));
         world.state.apply(&[members]).unwrap();
-        let before = (digest(&world.state), world.state.counts(), world.state.progress(&jid).unwrap());
+        let before =
+            (digest(&world.state), world.state.counts(), world.state.progress(&jid).unwrap());
         drop(world.state);
         world.state = bench.state();
-        let after = (digest(&world.state), world.state.counts(), world.state.progress(&jid).unwrap());
+        let after =
+            (digest(&world.state), world.state.counts(), world.state.progress(&jid).unwrap());
         assert_eq!(before, after, "{}", bench.name);
         assert_eq!(world.state.membership(), Some(b"members".to_vec()));
         assert_eq!(world.state.position(), Some(format!("1.{}", world.next - 1).into_bytes()));
-        // Counters and open jobs were rebuilt: the next number is new, the job ends when its last answer comes.
+        // Counters and open jobs were rebuilt: the next number is new, the job ends when its last
+        // answer comes.
         world.enrol(&["web5"]);
         assert_eq!(world.state.ordinal_of(&id("web5")), Some(Ordinal(4)));
         world.run(record(2, parts(jid, &outcome("true", true)))).unwrap();
         let last = world.apply(record(3, parts(jid, &outcome("no", false))));
-        assert!(last.effects.iter().any(|effect| *effect == Effect::JobDone { jid }), "{}", bench.name);
+        assert!(
+            last.effects.iter().any(|effect| *effect == Effect::JobDone { jid }),
+            "{}",
+            bench.name
+        );
         assert!(world.state.open_jobs().is_empty());
     }
 }
@@ -95,7 +102,8 @@ fn grouping_entries_into_calls_does_not_show() {
 #[test]
 fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
     let disk = MemoryEngine::new();
-    let state = Tables::open(Arc::new(disk.clone()), Path::new("m/state"), StoreHealth::new()).unwrap();
+    let state =
+        Tables::open(Arc::new(disk.clone()), Path::new("m/state"), StoreHealth::new()).unwrap();
     let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
     world.enrol(&["a", "b"]);
     world.state.flush().unwrap();
@@ -129,9 +137,19 @@ fn the_newest_job_of_each_minion_is_found_as_far_as_one_looks() {
         let all = world.state.accepted_ordinals();
         let found = world.state.newest_jobs_of(&all, 1_000).unwrap();
         let expect = [(Ordinal(1), newer[99]), (Ordinal(2), newest), (Ordinal(3), old)];
-        assert_eq!(found.into_iter().collect::<Vec<_>>(), expect, "{}: nothing was for the fourth", bench.name);
+        assert_eq!(
+            found.into_iter().collect::<Vec<_>>(),
+            expect,
+            "{}: nothing was for the fourth",
+            bench.name
+        );
         let near: Vec<_> = world.state.newest_jobs_of(&all, 101).unwrap().into_keys().collect();
-        assert_eq!(near, [Ordinal(1), Ordinal(2)], "{}: the oldest job was not looked at", bench.name);
+        assert_eq!(
+            near,
+            [Ordinal(1), Ordinal(2)],
+            "{}: the oldest job was not looked at",
+            bench.name
+        );
     }
 }
 
@@ -172,7 +190,10 @@ fn a_repeated_request_finds_the_first_answer_for_a_day() {
     world.pass(2);
     world.run(Command::Tick).unwrap();
     assert_eq!(world.state.answer_to(request).unwrap(), None);
-    assert!(matches!(again(&mut world).applied, Err(CommandError::Conflict(_))), "the job itself is still known");
+    assert!(
+        matches!(again(&mut world).applied, Err(CommandError::Conflict(_))),
+        "the job itself is still known"
+    );
 }
 
 #[test]
@@ -195,7 +216,10 @@ fn a_long_return_is_put_together_from_its_parts_in_any_order() {
         world.state = bench.state();
         let done = world.apply(record(1, vec![last.clone()]));
         assert_eq!(done.applied, Ok(Reply::Recorded(vec![Recorded::Committed])));
-        assert_eq!(world.run(record(1, vec![last])).unwrap(), Reply::Recorded(vec![Recorded::Duplicate]));
+        assert_eq!(
+            world.run(record(1, vec![last])).unwrap(),
+            Reply::Recorded(vec![Recorded::Duplicate])
+        );
         assert_eq!(world.state.return_of(&jid, Ordinal(1)).unwrap().unwrap().outcome, long);
     }
 }
@@ -223,7 +247,8 @@ fn parts_of_two_answers_never_mix() {
 
 #[test]
 fn pieces_from_before_a_restart_go_with_the_answer_that_wins() {
-    // Whose answers lack pieces is known in memory: a reopened state knows it as well as one that was never closed.
+    // Whose answers lack pieces is known in memory: a reopened state knows it as well as one that
+    // was never closed.
     let run = |reopened: bool| {
         let bench = Bench::memory();
         let mut world = World::new(&bench);
@@ -265,10 +290,17 @@ fn a_return_that_cannot_be_used_settles_the_minion_with_the_reason() {
         assert!(!held.outcome.success && held.outcome.kind == OutcomeKind::Finished);
         assert!(held.outcome.value.as_str().unwrap().contains(reason), "{:?}", held.outcome.value);
     }
-    assert_eq!(world.run(record(1, vec![bent])).unwrap(), Reply::Recorded(vec![Recorded::Duplicate]));
+    assert_eq!(
+        world.run(record(1, vec![bent])).unwrap(),
+        Reply::Recorded(vec![Recorded::Duplicate])
+    );
     world.run(record(4, vec![good])).unwrap();
-    let standing: Vec<_> = world.state.progress(&jid).unwrap().into_iter().map(|(_, _, progress)| progress).collect();
-    assert_eq!(standing, [Progress::Failed, Progress::Failed, Progress::Failed, Progress::Returned]);
+    let standing: Vec<_> =
+        world.state.progress(&jid).unwrap().into_iter().map(|(_, _, progress)| progress).collect();
+    assert_eq!(
+        standing,
+        [Progress::Failed, Progress::Failed, Progress::Failed, Progress::Returned]
+    );
 }
 
 #[test]
@@ -287,7 +319,14 @@ fn expiry_is_bounded_per_tick_and_comes_to_an_end() {
     let second = world.apply(Command::Tick).effects.len();
     assert_eq!(second, 5000 - 4096 + 1, "the rest, and that the job is done");
     assert!(world.state.open_jobs().is_empty());
-    assert!(world.state.progress(&jid).unwrap().iter().all(|(_, _, progress)| *progress == Progress::Expired));
+    assert!(
+        world
+            .state
+            .progress(&jid)
+            .unwrap()
+            .iter()
+            .all(|(_, _, progress)| *progress == Progress::Expired)
+    );
 }
 
 #[test]
@@ -343,7 +382,10 @@ fn names_of_returns_outlive_the_keys() {
     world.run(delete("b")).unwrap();
     assert_eq!(world.state.returns(&jid).unwrap()[0].minion, id("a"));
     let standing: Vec<_> = world.state.progress(&jid).unwrap();
-    assert_eq!(standing, [(Ordinal(1), id("a"), Progress::Returned), (Ordinal(2), id("b"), Progress::Unreachable)]);
+    assert_eq!(
+        standing,
+        [(Ordinal(1), id("a"), Progress::Returned), (Ordinal(2), id("b"), Progress::Unreachable)]
+    );
     assert_eq!(world.state.minion_by_ordinal(Ordinal(1)), None);
     assert_eq!(world.state.name_of(Ordinal(1)), Some(id("a")));
     world.enrol(&["a"]);
@@ -364,7 +406,9 @@ fn pages_of_jobs_come_newest_first() {
         world.run(record(1, parts(*jid, &outcome("x", true)))).unwrap();
         world.run(record(2, parts(*jid, &outcome("x", true)))).unwrap();
     }
-    let names = |page: Vec<saltern_store::view::JobSummary>| page.into_iter().map(|job| job.jid).collect::<Vec<_>>();
+    let names = |page: Vec<saltern_store::view::JobSummary>| {
+        page.into_iter().map(|job| job.jid).collect::<Vec<_>>()
+    };
     let first = names(world.state.jobs(None, 4, false).unwrap());
     assert_eq!(first, jids[..4]);
     assert_eq!(names(world.state.jobs(first.last().copied(), 99, false).unwrap()), jids[4..]);
@@ -383,13 +427,17 @@ fn one_address_leaves_places_for_the_keys_of_others() {
         let source = Some(source.to_owned());
         Command::Key(KeyCommand::Submit { minion, public_key, source })
     };
-    let refused = (0..10).find_map(|number| world.run(submit(&format!("x{number}"), "192.0.2.1")).err());
+    let refused =
+        (0..10).find_map(|number| world.run(submit(&format!("x{number}"), "192.0.2.1")).err());
     let refused = refused.expect("it does not get all").to_string();
     assert!(refused.starts_with("5 keys from the same address are pending"), "{refused}");
     let is_full = |source: &str| world.state.check_pending(Some(&source.to_owned())).is_err();
     assert_eq!((["192.0.2.1", "192.0.2.2"].map(is_full)), [true, false]);
     world.run(submit("web", "192.0.2.2")).unwrap();
-    assert_eq!(world.state.key(&id("web")).and_then(|key| key.source).as_deref(), Some("192.0.2.2"));
+    assert_eq!(
+        world.state.key(&id("web")).and_then(|key| key.source).as_deref(),
+        Some("192.0.2.2")
+    );
     world.run(submit("x9", "192.0.2.1")).unwrap_err();
     world.run(accept("x0")).unwrap();
     world.run(submit("x9", "192.0.2.1")).expect("a decision makes room");
@@ -401,24 +449,35 @@ fn made_up_returns_take_a_bounded_place_and_leave_room_for_other_minions() {
     let bench = Bench::memory();
     let mut world = World::new(&bench);
     world.enrol(&["hostile", "honest"]);
-    let jid = |number: u64| JobId::mint(LogicalTime::from_unix_micros(BEGIN + number * 1_000_000), 0);
+    let jid =
+        |number: u64| JobId::mint(LogicalTime::from_unix_micros(BEGIN + number * 1_000_000), 0);
     let is_kept = |world: &mut World, ordinal, number| {
         let body = vec![7; RETURN_PART_BYTES_MAX];
         let part = ReturnPart { jid: jid(number), part: 0, parts: 2, digest: [1; 32], body };
-        assert_eq!(world.run(record(ordinal, vec![part])), Ok(Reply::Recorded(vec![Recorded::Orphan])));
+        assert_eq!(
+            world.run(record(ordinal, vec![part])),
+            Ok(Reply::Recorded(vec![Recorded::Orphan]))
+        );
         !world.state.orphans(&jid(number), 1).unwrap().is_empty()
     };
     assert!(is_kept(&mut world, 2, 0));
     let all = (160 << 20) / RETURN_PART_BYTES_MAX as u64;
     let kept = (1..all).filter(|number| is_kept(&mut world, 1, *number)).count();
     assert!((60 << 20..=65 << 20).contains(&(kept * RETURN_PART_BYTES_MAX)), "{kept} pieces");
-    assert_eq!(world.state.orphans(&jid(0), 1).unwrap().len(), 1, "the other minion's orphan was pushed out");
+    assert_eq!(
+        world.state.orphans(&jid(0), 1).unwrap().len(),
+        1,
+        "the other minion's orphan was pushed out"
+    );
 
     world.state.flush().unwrap();
     let World { state, next, now } = world;
     drop(state);
     let mut world = World { state: bench.state(), next, now };
-    assert!(!is_kept(&mut world, 1, all) && is_kept(&mut world, 2, all), "a replica that starts anew decides alike");
+    assert!(
+        !is_kept(&mut world, 1, all) && is_kept(&mut world, 2, all),
+        "a replica that starts anew decides alike"
+    );
     world.pass(2 * 24 * 3600);
     world.run(Command::Tick).unwrap();
     assert!(is_kept(&mut world, 1, all + 1), "orphans that end give their place back");
@@ -432,21 +491,35 @@ fn limits_of_the_truth_are_refusals() {
     world.run(submit("a")).unwrap();
     world.run(submit("b")).unwrap();
     let refused = world.run(submit("c")).unwrap_err();
-    assert!(matches!(&refused, CommandError::Limit(text) if text.contains("pending_keys_max")), "{refused}");
+    assert!(
+        matches!(&refused, CommandError::Limit(text) if text.contains("pending_keys_max")),
+        "{refused}"
+    );
     world.run(accept("a")).unwrap();
     world.run(submit("c")).unwrap();
     for number in 1..=4 {
-        let command = KeyCommand::Submit { minion: id("a"), public_key: public_key("a", number), source: None };
+        let command = KeyCommand::Submit {
+            minion: id("a"),
+            public_key: public_key("a", number),
+            source: None,
+        };
         world.run(Command::Key(command)).unwrap();
     }
-    let fifth = KeyCommand::Submit { minion: id("a"), public_key: public_key("a", 5), source: None };
+    let fifth =
+        KeyCommand::Submit { minion: id("a"), public_key: public_key("a", 5), source: None };
     assert!(matches!(world.run(Command::Key(fifth)), Err(CommandError::Limit(_))));
     assert_eq!(world.state.key(&id("a")).unwrap().fingerprint(), fingerprint("a"));
     world.open(0, &[1]);
     world.pass(1);
     let second = job(world.now, 0, &[1], 1000);
     let refused = world.run(Command::Job(JobCommand::Open { job: sign(&second) })).unwrap_err();
-    assert!(matches!(&refused, CommandError::Limit(text) if text.contains("open_jobs_max")), "{refused}");
+    assert!(
+        matches!(&refused, CommandError::Limit(text) if text.contains("open_jobs_max")),
+        "{refused}"
+    );
     let unknown = job(world.now, 0, &[77], 1000);
-    assert_eq!(world.run(Command::Job(JobCommand::Open { job: sign(&unknown) })), Err(CommandError::NoTargets));
+    assert_eq!(
+        world.run(Command::Job(JobCommand::Open { job: sign(&unknown) })),
+        Err(CommandError::NoTargets)
+    );
 }

@@ -1,8 +1,8 @@
 //! Test helpers: engines in temporary directories, proposals, and a state to apply them to.
 
 use saltern_store::command::{
-    Applied, Command, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand, MinionCommand, Proposal,
-    SettingsCommand,
+    Applied, Command, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand,
+    MinionCommand, Proposal, SettingsCommand,
 };
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
@@ -13,9 +13,11 @@ use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::io::Address;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::level::LEVEL;
-use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value};
+use saltern_wire::{
+    ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -32,7 +34,11 @@ impl Bench {
     }
 
     pub fn memory() -> Self {
-        Self { name: "memory", engine: Arc::new(MemoryEngine::new()), dir: tempfile::tempdir().unwrap() }
+        Self {
+            name: "memory",
+            engine: Arc::new(MemoryEngine::new()),
+            dir: tempfile::tempdir().unwrap(),
+        }
     }
 
     pub fn both() -> [Self; 2] {
@@ -86,7 +92,13 @@ impl World {
 
     /// Applies a command on behalf of `actor`.
     pub fn run_as(&mut self, actor: Actor, command: Command) -> Applied {
-        let proposal = Proposal { request: None, by: MasterId(1), stamp: self.now, command, actor: Some(actor) };
+        let proposal = Proposal {
+            request: None,
+            by: MasterId(1),
+            stamp: self.now,
+            command,
+            actor: Some(actor),
+        };
         let item = self.entry(Payload::Proposal(Arc::new(proposal)));
         self.state.apply(&[item]).unwrap().remove(0).applied
     }
@@ -137,7 +149,11 @@ pub fn fingerprint(name: &str) -> Fingerprint {
 }
 
 pub fn submit(name: &str) -> Command {
-    Command::Key(KeyCommand::Submit { minion: id(name), public_key: public_key(name, 0), source: None })
+    Command::Key(KeyCommand::Submit {
+        minion: id(name),
+        public_key: public_key(name, 0),
+        source: None,
+    })
 }
 
 pub fn accept(name: &str) -> Command {
@@ -155,7 +171,12 @@ pub fn reject(name: &str) -> Command {
 pub fn facts(name: &str, incarnation: u64, os: &str) -> Command {
     let mut facts = Map::new();
     facts.insert("os".into(), os.into());
-    Command::Minion(MinionCommand::Facts { minion: id(name), incarnation, version: "0.1.0".into(), facts })
+    Command::Minion(MinionCommand::Facts {
+        minion: id(name),
+        incarnation,
+        version: "0.1.0".into(),
+        facts,
+    })
 }
 
 pub fn set(name: &str, value: Value) -> Command {
@@ -214,7 +235,10 @@ pub fn take(jid: JobId, ordinal: u32) -> Command {
 
 /// One minion has accepted the job, another one has answered it.
 pub fn deliver(jid: JobId, accepted: u32, returned: u32) -> Command {
-    let returns = parts(jid, &outcome("true", true)).into_iter().map(|part| (Ordinal(returned), part)).collect();
+    let returns = parts(jid, &outcome("true", true))
+        .into_iter()
+        .map(|part| (Ordinal(returned), part))
+        .collect();
     Command::Job(JobCommand::Deliver { accepted: vec![(jid, Ordinal(accepted))], returns })
 }
 
@@ -222,7 +246,8 @@ pub fn affirm(ordinal: u32, function: &str, held: (u64, u64), stamp: (u64, u64))
     let stamp_of = |(incarnation, counter)| saltern_wire::mine::MineStamp { incarnation, counter };
     let held = stamp_of(held);
     let stamp = stamp_of(stamp);
-    let affirmed = vec![MineAffirmation { minion: Ordinal(ordinal), function: function.into(), held, stamp }];
+    let affirmed =
+        vec![MineAffirmation { minion: Ordinal(ordinal), function: function.into(), held, stamp }];
     Command::Mine(MineCommand::Affirm { affirmed })
 }
 
@@ -244,15 +269,27 @@ pub fn ca() -> Identity {
 pub fn master_list(generation: u64, version: u64, masters: &[(u64, &str)]) -> Signed<MasterList> {
     let masters = masters.iter().map(|(id, name)| master(*id, name, generation)).collect();
     Signed::new(
-        &MasterList { cluster: cluster(), generation, version, masters, succeeds: vec![], retired: vec![] },
+        &MasterList {
+            cluster: cluster(),
+            generation,
+            version,
+            masters,
+            succeeds: vec![],
+            retired: vec![],
+        },
         &ca(),
     )
 }
 
 fn master(id: u64, name: &str, generation: u64) -> MasterRecord {
     let public_key = public_key(name, 0);
-    let certificate =
-        Certificate { cluster: cluster(), master: MasterId(id), name: name.into(), public_key, generation };
+    let certificate = Certificate {
+        cluster: cluster(),
+        master: MasterId(id),
+        name: name.into(),
+        public_key,
+        generation,
+    };
     let at = |port| Address::new("127.0.0.1", port);
     MasterRecord {
         id: MasterId(id),

@@ -119,8 +119,8 @@ fn errors(status: &ClusterStatus) -> Vec<String> {
     let mut errors = Vec::new();
 
     if !status.quorum {
-        let no_quorum = "No quorum: nothing can be written. Bring masters back, or see \
-            `saltern-master recover plan`.";
+        let no_quorum = "No quorum: nothing can be written. \
+                         Bring masters back, or see `saltern-master recover plan`.";
         errors.push(no_quorum.to_owned());
     }
 
@@ -162,7 +162,8 @@ fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
         }
     }
 
-    if let Some(reason) = status.timing.as_ref().and_then(|timing| timing.latency_warning.as_ref()) {
+    if let Some(reason) = status.timing.as_ref().and_then(|timing| timing.latency_warning.as_ref())
+    {
         warnings.push(html! { "The timing does not fit: " (reason) });
     }
     if let Some(failure) = status.backup.as_ref().and_then(|backup| backup.failure.as_ref()) {

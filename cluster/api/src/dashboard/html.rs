@@ -123,8 +123,8 @@ mod tests {
 
         let page = Document::new(html! { td title=(title) hidden { (text) } br; });
 
-        let expected = "<td title=\"a&quot;b&#39;c&lt;d&gt;&amp;\" hidden>\
-            &lt;/td&gt;&lt;script&gt;alert(1)&lt;/script&gt;</td><br>";
+        let expected = "<td title=\"a&quot;b&#39;c&lt;d&gt;&amp;\" \
+                        hidden>&lt;/td&gt;&lt;script&gt;alert(1)&lt;/script&gt;</td><br>";
         assert_eq!(page.into_string(), expected);
     }
 

@@ -11,7 +11,7 @@ use super::text::{plural, truncate};
 use super::{json, states};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::{Fresh, RequestName};
-use crate::routes::{Api, changes, hold, job, history};
+use crate::routes::{Api, changes, history, hold, job};
 use axum::Extension;
 use axum::extract::{self, State};
 use axum::response::Response;
@@ -20,7 +20,7 @@ use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
 use saltern_wire::api::changes::Changes;
 use saltern_wire::api::{
-    ApiErrorCode, JobPage, JobState, JobHistory, JobSummary, JobView, Missing, ReturnView,
+    ApiErrorCode, JobHistory, JobPage, JobState, JobSummary, JobView, Missing, ReturnView,
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
@@ -585,8 +585,8 @@ fn confirm_body(
     let (button_label, consequences) = match action {
         Action::Kill => (
             "End it",
-            "No further minion gets it. Those that may be running it are asked to stop it; what it \
-             has done until then stays done.",
+            "No further minion gets it. Those that may be running it are asked to stop it; \
+             what it has done until then stays done.",
         ),
         Action::Pause => {
             ("Pause it", "No new turns begin until it is resumed. Minions that have it go on.")

@@ -429,8 +429,8 @@ pub(super) fn find_selected<'a, 'b>(
     }
     if selected.len() > ROWS_MAX {
         let message = format!(
-            "more than {ROWS_MAX} keys are chosen: decide about fewer at a time, or by \
-             `saltern key`"
+            "more than {ROWS_MAX} keys are chosen: decide about fewer at a time, \
+             or by `saltern key`"
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }

@@ -97,8 +97,8 @@ pub async fn sign_in(
     let session = Session::new(form.field("token").trim(), form_key, api.consensus.now());
 
     let Some(cookie) = session_cookie(&api, &session, is_tls) else {
-        let message = "this master has not caught up with its cluster yet: try again, or sign in \
-            at another one";
+        let message = "this master has not caught up with its cluster yet: try again, \
+                       or sign in at another one";
         return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
     };
     tracing::info!(

@@ -60,8 +60,9 @@ use std::sync::Arc;
 /// Requiring Trusted Types while allowing none means that not even our own script can turn a string
 /// into markup.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
-    connect-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; \
-    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+                                       connect-src 'self'; img-src 'self'; form-action 'self'; \
+                                       base-uri 'none'; frame-ancestors 'none'; \
+                                       require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// The headers that are set on every response of the web UI.
 const SECURITY_HEADERS: [(HeaderName, HeaderValue); 7] = [

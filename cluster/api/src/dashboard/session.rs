@@ -392,8 +392,8 @@ async fn read_checked_form(
 
     let key_matches = form.field(FORM_KEY).as_bytes().ct_eq(session.form_key.as_bytes());
     if !bool::from(key_matches) {
-        let message = "this form belongs to another session, nothing was done: load the page again \
-            and repeat it";
+        let message = "this form belongs to another session, nothing was done: \
+                       load the page again and repeat it";
         return Err(HttpError::new(ApiErrorCode::Denied, message));
     }
     Ok(form)

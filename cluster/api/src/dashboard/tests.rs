@@ -14,9 +14,9 @@ use proptest::prelude::*;
 use saltern_wire::access::Role;
 use saltern_wire::api::drills::ReportSummary;
 use saltern_wire::api::{
-    ClusterStatus, Coverage, JobPage, JobState, JobHistory, JobSummary, JobView, KeySelection,
-    KeyView, MemberStatus, MinionList, MinionView, Missing, Presence, ReturnView, HistoryStepKind,
-    HistoryStep,
+    ClusterStatus, Coverage, HistoryStep, HistoryStepKind, JobHistory, JobPage, JobState,
+    JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionList, MinionView, Missing,
+    Presence, ReturnView,
 };
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
@@ -251,7 +251,11 @@ fn job_history(text: &str) -> JobHistory {
         jid: job_id(),
         minion: minion("web-1"),
         state: Progress::Failed,
-        steps: vec![HistoryStep { at: Some(NOW), step: HistoryStepKind::Opened, text: text.to_owned() }],
+        steps: vec![HistoryStep {
+            at: Some(NOW),
+            step: HistoryStepKind::Opened,
+            text: text.to_owned(),
+        }],
         remedy: Some(text.to_owned()),
     }
 }

@@ -1,8 +1,10 @@
-//! The client and deadline of the current request, in a task-local so that they need not be passed down.
+//! The client and deadline of the current request, in a task-local so that they need not be passed
+//! down.
 //!
-//! **Invariants.** A request has a deadline from the moment on at which its head was read: the client's own
-//! ([`DEADLINE_HEADER`]), or [`REQUEST_TIMEOUT`]. After it, no proposal is written and no read begins. A write that times out without
-//! a result from its handler is *unknown*, never refused.
+//! **Invariants.** A request has a deadline from the moment on at which its head was read: the
+//! client's own ([`DEADLINE_HEADER`]), or [`REQUEST_TIMEOUT`]. After it, no proposal is written and
+//! no read begins. A write that times out without a result from its handler is *unknown*, never
+//! refused.
 
 use super::error::HttpError;
 use super::serve::REQUEST_TIMEOUT;
@@ -12,13 +14,14 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rejections::{Queue, RejectionLog};
-use saltern_wire::api::{DEADLINE_HEADER, ApiErrorCode};
+use saltern_wire::api::{ApiErrorCode, DEADLINE_HEADER};
 use saltern_wire::io::Clock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How much longer than its deadline a request is waited for, so that its handler can report the outcome.
+/// How much longer than its deadline a request is waited for, so that its handler can report the
+/// outcome.
 const GRACE: Duration = Duration::from_millis(250);
 
 tokio::task_local! {
@@ -67,7 +70,8 @@ pub struct Patience {
     pub rejections: Arc<RejectionLog>,
 }
 
-/// Gives a request its deadline and ends it when that has passed. Not for streams, which take as long as they are watched.
+/// Gives a request its deadline and ends it when that has passed. Not for streams, which take as
+/// long as they are watched.
 pub async fn deadline(State(patience): State<Patience>, request: Request, next: Next) -> Response {
     let within = match wanted(request.headers()) {
         Ok(within) => within,
@@ -90,10 +94,14 @@ pub async fn deadline(State(patience): State<Patience>, request: Request, next: 
 pub fn late(within: Duration, reads: bool) -> HttpError {
     let ms = within.as_millis();
     if reads {
-        let message = format!("no answer within {ms} ms: ask again, give it more time, or ask another master");
+        let message = format!(
+            "no answer within {ms} ms: ask again, give it more time, or ask another master"
+        );
         return HttpError::new(ApiErrorCode::Busy, message);
     }
-    let message = format!("no answer within {ms} ms: the outcome is unknown, ask again under the same request id");
+    let message = format!(
+        "no answer within {ms} ms: the outcome is unknown, ask again under the same request id"
+    );
     HttpError::new(ApiErrorCode::Unknown, message)
 }
 
@@ -115,7 +123,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_a_majority_confirmed_for_a_request_is_known_to_its_handler_and_to_no_other_request() {
+    async fn what_a_majority_confirmed_for_a_request_is_known_to_its_handler_and_to_no_other_request()
+     {
         let served = |confirm: bool| {
             ASKING.scope(Asking::new(Client::Unknown, Duration::from_secs(1)), async move {
                 // The answer is made on another thread, which has no task.

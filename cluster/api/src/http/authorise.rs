@@ -7,23 +7,26 @@
 //! | either listener, with this master's bootstrap token (`api_token_file`) | admin, by the name `token` |
 //! | anything else | anonymous: the open paths only; answered with a failure of code `denied` |
 //!
-//! What a handler asks for is [`Operator`]: the name, the role and the token of the caller. The role needed
-//! by a path stands where the path stands ([`crate::routes::router`]); one that is too small is answered `forbidden`. What an
-//! operator's patterns allow is decided by the truth, from the [`Actor`] that goes with every command.
+//! What a handler asks for is [`Operator`]: the name, the role and the token of the caller. The
+//! role needed by a path stands where the path stands ([`crate::routes::router`]); one that is too
+//! small is answered `forbidden`. What an operator's patterns allow is decided by the truth, from
+//! the [`Actor`] that goes with every command.
 //!
-//! A token is sent as a bearer token, or proved for one TLS connection ([`saltern_wire::access::proof`]).
+//! A token is sent as a bearer token, or proved for one TLS connection
+//! ([`saltern_wire::access::proof`]).
 //!
-//! Secrets are compared in constant time, and a wrong token is refused even for root: a token overrides the socket's user.
+//! Secrets are compared in constant time, and a wrong token is refused even for root: a token
+//! overrides the socket's user.
 
-use super::rate::Rates;
 use super::error::HttpError;
+use super::rate::Rates;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use saltern_consensus::replica::Replica;
 use saltern_consensus::handle::Consensus;
+use saltern_consensus::replica::Replica;
 use saltern_wire::access::proof::{ChannelBinding, TokenProof, public_key_of};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, Sight, TOKEN_PREFIX, TokenId};
 use saltern_wire::api::ApiErrorCode;
@@ -66,7 +69,8 @@ pub enum Caller {
 /// Who is behind an authorised request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operator {
-    /// Its name, for audit: of the token, of a user of this machine (`uid N` if that has none), or `token`.
+    /// Its name, for audit: of the token, of a user of this machine (`uid N` if that has none), or
+    /// `token`.
     pub name: String,
     /// What it may, in general.
     pub role: Role,
@@ -90,7 +94,9 @@ impl Operator {
     /// Refuses it if it has less than the role `needs`.
     pub fn require(&self, needs: Role) -> Result<(), HttpError> {
         let grant = Grant::of(self.role);
-        grant.require(&self.name, needs).map_err(|denied| HttpError::new(ApiErrorCode::Forbidden, denied.to_string()))
+        grant
+            .require(&self.name, needs)
+            .map_err(|denied| HttpError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }
 }
 
@@ -105,7 +111,8 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Accepts the bootstrap token `token`, if there is one, and processes of root and of `own_uid`.
+    /// Accepts the bootstrap token `token`, if there is one, and processes of root and of
+    /// `own_uid`.
     pub fn new(token: Option<Zeroizing<String>>, own_uid: u32) -> Self {
         Self {
             token: token.map(Arc::new),
@@ -133,14 +140,17 @@ impl Authenticator {
         binding: Option<ChannelBinding>,
         headers: &HeaderMap,
     ) -> Result<Operator, HttpError> {
-        let proof = headers.get(header::AUTHORIZATION).and_then(|shown| TokenProof::parse(shown.to_str().ok()?));
+        let proof = headers
+            .get(header::AUTHORIZATION)
+            .and_then(|shown| TokenProof::parse(shown.to_str().ok()?));
         let admitted = match proof.zip(binding) {
             Some((proof, binding)) => self.identify_proven(&proof, &binding).await,
             None => self.admit(caller, headers).await,
         };
         let Some(rates) = &self.rates else { return admitted };
         let operator = admitted.map_err(|refusal| rates.deny(caller, refusal))?;
-        let limit = |replica: &Arc<dyn Replica>| replica.tables().settings().api_requests_per_second;
+        let limit =
+            |replica: &Arc<dyn Replica>| replica.tables().settings().api_requests_per_second;
         if matches!(caller, Some(Caller::Remote { .. })) {
             rates.admit(caller, &operator, self.replica.as_ref().map_or(0, limit))?;
         }
@@ -148,27 +158,37 @@ impl Authenticator {
     }
 
     /// Decides about one request.
-    pub async fn admit(&self, caller: Option<Caller>, headers: &HeaderMap) -> Result<Operator, HttpError> {
+    pub async fn admit(
+        &self,
+        caller: Option<Caller>,
+        headers: &HeaderMap,
+    ) -> Result<Operator, HttpError> {
         if let Some(shown) = headers.get(header::AUTHORIZATION) {
             let Some(text) = bearer(shown.as_bytes()) else {
-                return Err(denied("the header Authorization is not `Bearer TOKEN`: send a token, or leave it out"));
+                return Err(denied(
+                    "the header Authorization is not `Bearer TOKEN`: send a token, or leave it out",
+                ));
             };
             return self.identify(text).await;
         }
         match caller {
-            Some(Caller::Local { uid }) if uid == 0 || uid == self.own_uid => Ok(Operator::vouched(user_name(uid))),
+            Some(Caller::Local { uid }) if uid == 0 || uid == self.own_uid => {
+                Ok(Operator::vouched(user_name(uid)))
+            }
             Some(Caller::Local { uid }) => Err(denied(format!(
-                "user {uid} may not use this socket: run as root or as user {}, or send the bearer token",
+                "user {uid} may not use this socket: run as root or as user {}, \
+                 or send the bearer token",
                 self.own_uid
             ))),
             Some(Caller::Remote { .. }) | None => Err(denied(
-                "no bearer token: send one of `saltern token create`, or the one in this master's api_token_file, as \
-                 `Authorization: Bearer …`",
+                "no bearer token: send one of `saltern token create`, \
+                 or the one in this master's api_token_file, as `Authorization: Bearer …`",
             )),
         }
     }
 
-    /// Who shows the token `text`. One that was made at another master a moment ago is looked for again.
+    /// Who shows the token `text`. One that was made at another master a moment ago is looked for
+    /// again.
     pub async fn identify(&self, text: &[u8]) -> Result<Operator, HttpError> {
         if let Some(own) = &self.token
             && bool::from(text.ct_eq(own.as_bytes()))
@@ -182,7 +202,11 @@ impl Authenticator {
     }
 
     /// Who proves a token on the connection with this `binding`.
-    async fn identify_proven(&self, proof: &TokenProof, binding: &ChannelBinding) -> Result<Operator, HttpError> {
+    async fn identify_proven(
+        &self,
+        proof: &TokenProof,
+        binding: &ChannelBinding,
+    ) -> Result<Operator, HttpError> {
         if self.token.as_ref().is_some_and(|own| proof.proves(&public_key_of(own), binding)) {
             return Ok(Operator::vouched(BOOTSTRAP_NAME));
         }
@@ -202,12 +226,14 @@ impl Authenticator {
         }
     }
 
-    /// Whether an admitted operator still has access, and with which role: its token may have expired or been revoked since.
+    /// Whether an admitted operator still has access, and with which role: its token may have
+    /// expired or been revoked since.
     pub fn renew(&self, operator: &Operator) -> Result<Operator, HttpError> {
         operator.token.map_or_else(|| Ok(operator.clone()), |id| self.held(id, |_| true))
     }
 
-    /// Waits until an admitted operator loses access; for ever, if this master itself vouches for it.
+    /// Waits until an admitted operator loses access; for ever, if this master itself vouches for
+    /// it.
     pub async fn until_ended(&self, operator: Operator) {
         if operator.token.is_none() {
             std::future::pending::<()>().await;
@@ -218,7 +244,11 @@ impl Authenticator {
     }
 
     /// The owner of the token `id`, if what the caller showed `fits` its public key.
-    fn held(&self, id: TokenId, fits: impl FnOnce(&PublicKey) -> bool) -> Result<Operator, HttpError> {
+    fn held(
+        &self,
+        id: TokenId,
+        fits: impl FnOnce(&PublicKey) -> bool,
+    ) -> Result<Operator, HttpError> {
         let Some(replica) = &self.replica else { return Err(unknown(id)) };
         let Some(held) = replica.tables().token(id) else { return Err(unknown(id)) };
         if !fits(&held.public_key) {
@@ -227,11 +257,18 @@ impl Authenticator {
         let record = held.record;
         // The newest of what is known of time: an idle truth stands still, and this master may lag.
         if replica.now().max(replica.tables().time()) >= record.expires {
-            let message =
-                format!("the token {id} ({}) ended at {}: ask an admin for another one", record.name, record.expires);
+            let message = format!(
+                "the token {id} ({}) ended at {}: ask an admin for another one",
+                record.name, record.expires
+            );
             return Err(denied(message));
         }
-        Ok(Operator { sight: record.grant.sight(), name: record.name, role: record.grant.role, token: Some(id) })
+        Ok(Operator {
+            sight: record.grant.sight(),
+            name: record.name,
+            role: record.grant.role,
+            token: Some(id),
+        })
     }
 }
 
@@ -240,12 +277,17 @@ fn denied(message: impl Into<String>) -> HttpError {
 }
 
 fn wrong() -> HttpError {
-    denied("the bearer token is wrong: use one of `saltern token create`, or the one in this master's api_token_file")
+    denied(
+        "the bearer token is wrong: use one of `saltern token create`, \
+         or the one in this master's api_token_file",
+    )
 }
 
 /// The same whether there is no such token, or its secret is another one.
 fn unknown(id: TokenId) -> HttpError {
-    denied(format!("the bearer token {id} is unknown, was revoked or has ended: ask an admin for another one"))
+    denied(format!(
+        "the bearer token {id} is unknown, was revoked or has ended: ask an admin for another one"
+    ))
 }
 
 /// What stands behind `Bearer `.
@@ -255,7 +297,11 @@ fn bearer(authorization: &[u8]) -> Option<&[u8]> {
 }
 
 /// Puts the [`Operator`] into the request, or refuses it.
-pub async fn authorise(State(authenticator): State<Authenticator>, mut request: Request, next: Next) -> Response {
+pub async fn authorise(
+    State(authenticator): State<Authenticator>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let caller = request.extensions().get::<Caller>().copied();
     let binding = request.extensions().get::<ChannelBinding>().copied();
     match authenticator.admit_paced(caller, binding, request.headers()).await {
@@ -266,7 +312,12 @@ pub async fn authorise(State(authenticator): State<Authenticator>, mut request: 
         // A rate-limited client must not fill the log as well.
         Err(refusal) if refusal.0.code == ApiErrorCode::Busy => refusal.into_response(),
         Err(refusal) => {
-            tracing::warn!(?caller, path = request.uri().path(), reason = refusal.0.message, "refused a request");
+            tracing::warn!(
+                ?caller,
+                path = request.uri().path(),
+                reason = refusal.0.message,
+                "refused a request"
+            );
             refusal.into_response()
         }
     }
@@ -285,7 +336,9 @@ pub async fn require(
             let path = request.uri().path();
             tracing::warn!(operator = operator.name, role = %operator.role, %needs, path, "refused a request");
             let target = format!("{} {path}", request.method());
-            consensus.note_denied(operator.actor(), "api.ask".into(), target, refusal.0.message.clone()).await;
+            consensus
+                .note_denied(operator.actor(), "api.ask".into(), target, refusal.0.message.clone())
+                .await;
             refusal.into_response()
         }
     }
@@ -334,15 +387,24 @@ mod tests {
         let masters = MemoryReplica::bootstrap(2);
         let authenticator = Authenticator::new(None, 990).over(masters[1].replica());
         let text = token().text();
-        assert_eq!(ask(&authenticator, &text).await, Err(ApiErrorCode::Denied), "it does not exist yet");
+        assert_eq!(
+            ask(&authenticator, &text).await,
+            Err(ApiErrorCode::Denied),
+            "it does not exist yet"
+        );
         // This master has not applied it: it asks a majority before it says that there is none.
         masters[1].hold();
         make(&masters[0], Grant::viewer(), 1_000_000);
         let who = ask(&authenticator, &text).await.expect("it was made");
-        assert_eq!((who.name.as_str(), who.role, who.token), ("ci", Role::Viewer, Some(token().id)));
+        assert_eq!(
+            (who.name.as_str(), who.role, who.token),
+            ("ci", Role::Viewer, Some(token().id))
+        );
         assert_eq!(authenticator.renew(&who), Ok(who.clone()));
         for stays in [who.clone(), Operator::vouched("root")] {
-            let ended = tokio::time::timeout(Duration::from_millis(50), authenticator.until_ended(stays)).await;
+            let ended =
+                tokio::time::timeout(Duration::from_millis(50), authenticator.until_ended(stays))
+                    .await;
             assert!(ended.is_err(), "a stream goes on as long as its token is good");
         }
         let other = format!("{}0", &text[..text.len() - 1]);
@@ -355,10 +417,15 @@ mod tests {
         assert!(forbidden.0.message.contains("ci has the role viewer"), "{forbidden:?}");
         assert_eq!(who.require(Role::Viewer), Ok(()));
 
-        masters[0].apply(Command::Access(AccessCommand::Revoke { id: token().id }), None).applied.expect("revoked");
+        masters[0]
+            .apply(Command::Access(AccessCommand::Revoke { id: token().id }), None)
+            .applied
+            .expect("revoked");
         assert_eq!(ask(&authenticator, &text).await, Err(ApiErrorCode::Denied));
         assert!(authenticator.renew(&who).is_err(), "a session ends with its token");
-        tokio::time::timeout(Duration::from_secs(60), authenticator.until_ended(who)).await.expect("so does a stream");
+        tokio::time::timeout(Duration::from_secs(60), authenticator.until_ended(who))
+            .await
+            .expect("so does a stream");
     }
 
     #[tokio::test]
@@ -372,6 +439,9 @@ mod tests {
             }
         };
         tokio::time::timeout(Duration::from_secs(60), ended).await.expect("its second is over");
-        assert!(masters[0].replica().tables().token(token().id).is_some(), "no tick has forgotten it");
+        assert!(
+            masters[0].replica().tables().token(token().id).is_some(),
+            "no tick has forgotten it"
+        );
     }
 }

@@ -1,23 +1,31 @@
 //! Refuses requests that are meant for another cluster.
 //!
-//! Over HTTPS a client checks the master's certificate against the CA that the operator named. The unix socket has no certificate,
-//! so the client names the CA in [`CA_HEADER`], and the master checks it before it does anything else.
+//! Over HTTPS a client checks the master's certificate against the CA that the operator named. The
+//! unix socket has no certificate, so the client names the CA in [`CA_HEADER`], and the master
+//! checks it before it does anything else.
 
 use super::error::HttpError;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use saltern_wire::api::{CA_HEADER, ApiErrorCode};
+use saltern_wire::api::{ApiErrorCode, CA_HEADER};
 use saltern_wire::crypto::Fingerprint;
 
-/// Lets a request through unless it names CAs and `own`, the fingerprint of this cluster's CA, is not among them.
-pub async fn require_own_ca(State(own): State<Fingerprint>, request: Request, next: Next) -> Response {
+/// Lets a request through unless it names CAs and `own`, the fingerprint of this cluster's CA, is
+/// not among them.
+pub async fn require_own_ca(
+    State(own): State<Fingerprint>,
+    request: Request,
+    next: Next,
+) -> Response {
     if let Some(header) = request.headers().get(CA_HEADER) {
         let mut named = header.to_str().unwrap_or_default().split(',');
-        if !named.any(|fingerprint| fingerprint.trim().parse::<Fingerprint>().is_ok_and(|named| named == own)) {
+        if !named.any(|fingerprint| {
+            fingerprint.trim().parse::<Fingerprint>().is_ok_and(|named| named == own)
+        }) {
             let message = format!(
-                "this master belongs to another cluster, whose CA has the fingerprint {own}: check --server, and \
-                 --ca-fingerprint or --ca-file"
+                "this master belongs to another cluster, whose CA has the fingerprint {own}: \
+                 check --server, and --ca-fingerprint or --ca-file"
             );
             return HttpError::new(ApiErrorCode::Forbidden, message).into_response();
         }

@@ -15,12 +15,19 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, HttpError> {
         let too_long = |_| {
-            let message = format!("the body cannot be read, or is longer than {API_BODY_BYTES_MAX} bytes: send less");
+            let message = format!(
+                "the body cannot be read, or is longer than {API_BODY_BYTES_MAX} bytes: send less"
+            );
             HttpError::new(ApiErrorCode::Invalid, message)
         };
-        let bytes = axum::body::to_bytes(request.into_body(), API_BODY_BYTES_MAX).await.map_err(too_long)?;
+        let bytes = axum::body::to_bytes(request.into_body(), API_BODY_BYTES_MAX)
+            .await
+            .map_err(too_long)?;
         let value = serde_json::from_slice(&bytes).map_err(|error| {
-            HttpError::new(ApiErrorCode::Invalid, format!("the body is not what it should be: {error}"))
+            HttpError::new(
+                ApiErrorCode::Invalid,
+                format!("the body is not what it should be: {error}"),
+            )
         })?;
         Ok(Self(value))
     }
@@ -35,7 +42,10 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
         let parsed = axum::extract::Query::<T>::try_from_uri(&parts.uri);
         let refuse = |error: axum::extract::rejection::QueryRejection| {
-            HttpError::new(ApiErrorCode::Invalid, format!("the query is not what it should be: {}", error.body_text()))
+            HttpError::new(
+                ApiErrorCode::Invalid,
+                format!("the query is not what it should be: {}", error.body_text()),
+            )
         };
         parsed.map(|query| Self(query.0)).map_err(refuse)
     }
@@ -49,6 +59,8 @@ impl<S: Send + Sync> FromRequestParts<S> for PathPart {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let taken = axum::extract::Path::<String>::from_request_parts(parts, state).await;
-        taken.map(|path| Self(path.0)).map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.body_text()))
+        taken
+            .map(|path| Self(path.0))
+            .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.body_text()))
     }
 }

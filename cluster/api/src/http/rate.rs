@@ -1,8 +1,9 @@
 //! Rate limits for requests over the network, per token and per address.
 //!
-//! **Invariants.** A client on the unix socket is not limited here: the kernel vouches for it, and a cluster in trouble is
-//! looked after from there. Wrong tokens have a limit of their own for each address, so that guessing fills neither logs nor
-//! processors. The number of clients tracked is bounded.
+//! **Invariants.** A client on the unix socket is not limited here: the kernel vouches for it, and
+//! a cluster in trouble is looked after from there. Wrong tokens have a limit of their own for each
+//! address, so that guessing fills neither logs nor processors. The number of clients tracked is
+//! bounded.
 
 use super::authorise::{Caller, Operator};
 use super::error::HttpError;
@@ -17,7 +18,8 @@ use std::sync::Arc;
 /// Askers that are remembered at one time. Who has not asked for two seconds is forgotten.
 const ASKERS_MAX: usize = 8192;
 
-/// Wrong tokens that one address may show a second: a script that was given the wrong one tries again and again.
+/// Wrong tokens that one address may show a second: a script that was given the wrong one tries
+/// again and again.
 const WRONG_PER_SECOND: u32 = 5;
 
 /// Wrong tokens that one address may show at once.
@@ -53,8 +55,14 @@ impl Rates {
         Self { clock, shares: Mutex::new(shares) }
     }
 
-    /// Counts a request of an authenticated caller against its limit. `per_second` is the setting, 0 for no limit.
-    pub fn admit(&self, caller: Option<Caller>, operator: &Operator, per_second: u32) -> Result<(), HttpError> {
+    /// Counts a request of an authenticated caller against its limit. `per_second` is the setting,
+    /// 0 for no limit.
+    pub fn admit(
+        &self,
+        caller: Option<Caller>,
+        operator: &Operator,
+        per_second: u32,
+    ) -> Result<(), HttpError> {
         let Some(Caller::Remote { peer }) = caller else { return Ok(()) };
         if per_second == 0 {
             return Ok(());
@@ -73,13 +81,15 @@ impl Rates {
             true => format!("the address {}", peer.ip()),
         };
         let message = format!(
-            "{who} asks more than {per_second} times a second, which is the setting api_requests_per_second: wait for the \
-             seconds in Retry-After, and follow /v1/events instead of asking again and again"
+            "{who} asks more than {per_second} times a second, \
+             which is the setting api_requests_per_second: wait for the seconds in Retry-After, \
+             and follow /v1/events instead of asking again and again"
         );
         Err(HttpError::new(ApiErrorCode::Busy, message))
     }
 
-    /// Counts a refused stranger; another refusal in the place of `refusal` if there were too many of that address.
+    /// Counts a refused stranger; another refusal in the place of `refusal` if there were too many
+    /// of that address.
     pub fn deny(&self, caller: Option<Caller>, refusal: HttpError) -> HttpError {
         let Some(Caller::Remote { peer }) = caller else { return refusal };
         let mut shares = self.shares.lock();
@@ -87,7 +97,8 @@ impl Rates {
             return refusal;
         }
         let message = format!(
-            "{} was refused too often: wait for the seconds in Retry-After, and send a token that is good",
+            "{} was refused too often: wait for the seconds in Retry-After, \
+             and send a token that is good",
             peer.ip()
         );
         HttpError::new(ApiErrorCode::Busy, message)
@@ -146,15 +157,21 @@ mod tests {
         assert_eq!(asked(&rates, Some(Caller::Local { uid: 0 }), &bearer(1)), 1000);
         hand.0.store(1000, Ordering::Relaxed);
         assert_eq!(asked(&rates, remote(1), &bearer(1)), 10, "it comes back");
-        assert!((0..1000).all(|_| rates.admit(remote(9), &bearer(9), 0).is_ok()), "no limit was set");
+        assert!(
+            (0..1000).all(|_| rates.admit(remote(9), &bearer(9), 0).is_ok()),
+            "no limit was set"
+        );
     }
 
     #[test]
     fn guessing_is_answered_with_a_limit() {
         let rates = Rates::new(Arc::new(Hand::default()));
         let wrong = || HttpError::new(ApiErrorCode::Denied, "wrong");
-        let denied =
-            |last| (0..200).filter(|_| rates.deny(remote(last), wrong()).0.code == ApiErrorCode::Denied).count();
+        let denied = |last| {
+            (0..200)
+                .filter(|_| rates.deny(remote(last), wrong()).0.code == ApiErrorCode::Denied)
+                .count()
+        };
         assert_eq!((denied(1), denied(1), denied(2)), (50, 0, 50));
         assert_eq!(rates.deny(Some(Caller::Local { uid: 5 }), wrong()), wrong());
     }

@@ -1,10 +1,10 @@
 //! Accepts connections and carries their requests to the router, until cancelled.
 //!
-//! A client that has its share of the connections is refused the next one; one that does not read what it asked for loses
-//! its connection ([`super::stall`]).
+//! A client that has its share of the connections is refused the next one; one that does not read
+//! what it asked for loses its connection ([`super::stall`]).
 //!
-//! Every connection is a task of the caller's tracker. On cancellation no new connection is accepted, idle ones are closed,
-//! and a request under way is finished within [`DRAIN_TIMEOUT`].
+//! Every connection is a task of the caller's tracker. On cancellation no new connection is
+//! accepted, idle ones are closed, and a request under way is finished within [`DRAIN_TIMEOUT`].
 
 use super::authorise::Caller;
 use super::error::HttpError;
@@ -33,8 +33,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
-/// Connections on one listener at one time. A client has as many as it leaves free, so half of them if it is alone. A
-/// connection costs one descriptor and up to [`HEADER_BYTES_MAX`]; a master has thousands of descriptors to spend on minions.
+/// Connections on one listener at one time. A client has as many as it leaves free, so half of them
+/// if it is alone. A connection costs one descriptor and up to [`HEADER_BYTES_MAX`]; a master has
+/// thousands of descriptors to spend on minions.
 pub const CONNECTIONS_MAX: usize = 1024;
 
 /// Largest head of a request, in bytes; no header of ours has more than a few hundred.
@@ -43,13 +44,15 @@ const HEADER_BYTES_MAX: usize = 32 * 1024;
 /// How long a connection may be silent before and between requests.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a request may take, unless it is a stream: a proposal with all its retries, and the wait for freshness.
+/// How long a request may take, unless it is a stream: a proposal with all its retries, and the
+/// wait for freshness.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a request under way is waited for when the master stops.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Silence after which the kernel asks whether a client is still there, and between two such questions.
+/// Silence after which the kernel asks whether a client is still there, and between two such
+/// questions.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
 /// Pause after a failed accept: descriptors come back, spinning would not bring them.
@@ -71,7 +74,10 @@ impl ConnectionContext {
     }
 
     /// A place for one more connection of `client`, if it has its share.
-    fn enter(&self, client: &Client) -> Option<saltern_consensus::admission::budget::Reservation<Client>> {
+    fn enter(
+        &self,
+        client: &Client,
+    ) -> Option<saltern_consensus::admission::budget::Reservation<Client>> {
         let place = self.places.take(client.clone(), 1);
         if place.is_none() {
             self.rejections.refuse_of(Reason::ApiClient, &client.to_string());
@@ -101,7 +107,13 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
                     _ = stream.try_write(TOO_MANY);
                     continue;
                 };
-                let connection = converse(stream, Caller::Local { uid: peer.uid() }, None, client, context.clone());
+                let connection = converse(
+                    stream,
+                    Caller::Local { uid: peer.uid() },
+                    None,
+                    client,
+                    context.clone(),
+                );
                 tasks.spawn(holding(place, connection));
             }
             Err(error) => {
@@ -139,12 +151,21 @@ pub async fn serve_tls(
                     let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
                     match tokio::time::timeout(patience, handshake).await {
                         Ok(Ok(stream)) => {
-                            let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
+                            let exported = stream.get_ref().1.export_keying_material(
+                                [0; 32],
+                                EXPORTER_LABEL,
+                                None,
+                            );
                             let binding = exported.ok().map(ChannelBinding);
-                            converse(stream, Caller::Remote { peer }, binding, client, context).await;
+                            converse(stream, Caller::Remote { peer }, binding, client, context)
+                                .await;
                         }
-                        Ok(Err(error)) => tracing::debug!(%peer, %error, "a TLS handshake on the API's port failed"),
-                        Err(_) => tracing::debug!(%peer, "dropped a silent connection on the API's port"),
+                        Ok(Err(error)) => {
+                            tracing::debug!(%peer, %error, "a TLS handshake on the API's port failed")
+                        }
+                        Err(_) => {
+                            tracing::debug!(%peer, "dropped a silent connection on the API's port")
+                        }
                     }
                 };
                 tasks.spawn(holding(place, connection));
@@ -162,8 +183,8 @@ fn client_at(peer: SocketAddr) -> Client {
     Client::Remote(source(peer.ip()))
 }
 
-/// A failure here shows as one on the stream, soon: without keepalive a peer that is gone without a word is noticed by what
-/// it does not read.
+/// A failure here shows as one on the stream, soon: without keepalive a peer that is gone without a
+/// word is noticed by what it does not read.
 fn prepare(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
@@ -224,7 +245,8 @@ async fn converse<S>(
 
 /// Whether a connection ended because its client did not read.
 fn stalled(error: &hyper::Error) -> bool {
-    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
+    let cause =
+        std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
     cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::TimedOut)
 }
 
@@ -253,7 +275,9 @@ mod tests {
             CancellationToken::new(),
         );
         let enter = |peer: &str| context.enter(&client_at(peer.parse().expect("an address")));
-        let held: Vec<_> = (0..CONNECTIONS_MAX).filter_map(|host| enter(&format!("[2001:db8::{host:x}]:9"))).collect();
+        let held: Vec<_> = (0..CONNECTIONS_MAX)
+            .filter_map(|host| enter(&format!("[2001:db8::{host:x}]:9")))
+            .collect();
         assert_eq!(held.len(), CONNECTIONS_MAX / 2);
         assert!(enter("[2001:db8:0:1::1]:9").is_some() && enter("192.0.2.1:9").is_some());
     }

@@ -1,7 +1,9 @@
-//! Which minions' data an operator may read: those that it may target, in every answer that names minions.
+//! Which minions' data an operator may read: those that it may target, in every answer that names
+//! minions.
 //!
-//! **Invariants.** An operator that sees one of a job's minions may read the job (all of them were sent the same), without the minions
-//! that it does not see. Every operator with read access may read what is about the cluster and not about a minion.
+//! **Invariants.** An operator that sees one of a job's minions may read the job (all of them were
+//! sent the same), without the minions that it does not see. Every operator with read access may
+//! read what is about the cluster and not about a minion.
 
 use super::authorise::Operator;
 use super::error::HttpError;
@@ -23,7 +25,11 @@ impl Operator {
 
     /// Refuses it unless it may read what there is of `minion`.
     pub fn look_at(&self, minion: &MinionId) -> Result<(), HttpError> {
-        if self.sees(minion) { Ok(()) } else { Err(self.unseen(&format!("what there is of {minion}"))) }
+        if self.sees(minion) {
+            Ok(())
+        } else {
+            Err(self.unseen(&format!("what there is of {minion}")))
+        }
     }
 
     /// Refuses it unless it may read about every minion: `what` tells of all.
@@ -34,13 +40,21 @@ impl Operator {
     fn unseen(&self, what: &str) -> HttpError {
         let who = &self.name;
         let seen = &self.sight;
-        let message = format!("{who} may not read {what}: its targets are {seen}; ask an admin for a token that may");
+        let message = format!(
+            "{who} may not read {what}: its targets are {seen}; ask an admin for a token that may"
+        );
         HttpError::new(ApiErrorCode::Forbidden, message)
     }
 
     /// Numbers of the accepted minions that it sees; `None` for all.
     pub fn seen(&self, state: &Tables) -> Option<RoaringBitmap> {
-        let numbers = || state.accepted().into_iter().filter(|(_, id)| self.sees(id)).map(|(ordinal, _)| ordinal.0);
+        let numbers = || {
+            state
+                .accepted()
+                .into_iter()
+                .filter(|(_, id)| self.sees(id))
+                .map(|(ordinal, _)| ordinal.0)
+        };
         (!self.sight.is_whole()).then(|| numbers().collect())
     }
 
@@ -71,14 +85,15 @@ impl Operator {
         }
     }
 
-    /// What it may read of an event; `None` if that names minions and none that it sees. What a master noticed may be about
-    /// any minion.
+    /// What it may read of an event; `None` if that names minions and none that it sees. What a
+    /// master noticed may be about any minion.
     pub fn part_of_event(&self, mut event: Event) -> Option<Event> {
         if self.sight.is_whole() {
             return Some(event);
         }
         let sees = |value: &Value| {
-            let id = value.get("id").unwrap_or(value).as_str().and_then(|id| MinionId::new(id).ok());
+            let id =
+                value.get("id").unwrap_or(value).as_str().and_then(|id| MinionId::new(id).ok());
             id.is_some_and(|id| self.sees(&id))
         };
         let mut named = 0;
@@ -103,7 +118,7 @@ impl Operator {
 mod tests {
     use super::*;
     use saltern_wire::access::{Grant, Role};
-    use saltern_wire::{LogicalTime, LogIndex};
+    use saltern_wire::{LogIndex, LogicalTime};
     use serde_json::json;
 
     fn operator(targets: &[&str]) -> Operator {
@@ -115,11 +130,18 @@ mod tests {
     #[test]
     fn an_event_shows_no_minion_that_its_watcher_does_not_see() {
         let read = |targets: &[&str], tag: &str, data: Value| {
-            let event = Event { tag: tag.into(), revision: LogIndex(1), position: 0, time: LogicalTime::ZERO, data };
+            let event = Event {
+                tag: tag.into(),
+                revision: LogIndex(1),
+                position: 0,
+                time: LogicalTime::ZERO,
+                data,
+            };
             operator(targets).part_of_event(event).map(|event| event.data)
         };
         let web = ["web-*"];
-        let moved = json!({ "minions": [{ "id": "web-1", "to": "m1" }, { "id": "db-1", "to": "m1" }] });
+        let moved =
+            json!({ "minions": [{ "id": "web-1", "to": "m1" }, { "id": "db-1", "to": "m1" }] });
         let part = json!({ "minions": [{ "id": "web-1", "to": "m1" }] });
         assert_eq!(read(&web, "salt/minion/moved", moved.clone()), Some(part));
         assert_eq!(read(&[], "salt/minion/moved", moved.clone()), Some(moved));
@@ -127,7 +149,11 @@ mod tests {
             ("salt/job/1/ret/db-1", json!({ "id": "db-1", "return": "secret" }), false),
             ("salt/job/1/ret/web-1", json!({ "id": "web-1", "return": "mine" }), true),
             ("salt/job/1/new", json!({ "minions": ["db-1"], "arg": ["secret"] }), false),
-            ("salt/job/1/new", json!({ "minions": ["db-1", "web-2"], "arg": ["said to both"] }), true),
+            (
+                "salt/job/1/new",
+                json!({ "minions": ["db-1", "web-2"], "arg": ["said to both"] }),
+                true,
+            ),
             ("salt/presence/change", json!({ "new": [], "lost": ["db-1"] }), false),
             ("salt/key", json!({ "id": "db-1", "act": "accept" }), false),
             ("salt/job/1/done", json!({ "jid": "1" }), true),
@@ -142,8 +168,15 @@ mod tests {
     fn refusals_name_what_is_seen() {
         let ci = operator(&["web-*", "lb-?"]);
         assert_eq!(ci.look_at(&MinionId::new("lb-1").expect("an id")), Ok(()));
-        let refused = ci.look_at(&MinionId::new("db-1").expect("an id")).expect_err("it is not its own").0.message;
-        assert!(refused.contains("ci may not read what there is of db-1: its targets are web-*, lb-?"), "{refused}");
+        let refused = ci
+            .look_at(&MinionId::new("db-1").expect("an id"))
+            .expect_err("it is not its own")
+            .0
+            .message;
+        assert!(
+            refused.contains("ci may not read what there is of db-1: its targets are web-*, lb-?"),
+            "{refused}"
+        );
         assert!(ci.look_at_all("the audit log").is_err());
         assert_eq!(operator(&[]).look_at_all("the audit log"), Ok(()));
     }

@@ -1,7 +1,8 @@
 //! A connection that ends when its peer does not take what it asked for.
 //!
-//! **Invariants.** While something waits to be written and nothing of it leaves for [`STALL_MAX`], writing fails: so neither
-//! an answer nor an event stream holds a place and its memory for a client that does not read. Reading has limits elsewhere.
+//! **Invariants.** While something waits to be written and nothing of it leaves for [`STALL_MAX`],
+//! writing fails: so neither an answer nor an event stream holds a place and its memory for a
+//! client that does not read. Reading has limits elsewhere.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +11,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// How long a peer may take nothing: some lost packets on a bad line, not a process that was stopped.
+/// How long a peer may take nothing: some lost packets on a bad line, not a process that was
+/// stopped.
 pub const STALL_MAX: Duration = Duration::from_secs(20);
 
 /// The connection.
@@ -27,7 +29,11 @@ impl<S> Draining<S> {
     }
 
     /// What a write has come to, unless it has waited for too long.
-    fn judge<T>(&mut self, wrote: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+    fn judge<T>(
+        &mut self,
+        wrote: Poll<io::Result<T>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
         if wrote.is_ready() {
             self.stalled = None;
             return wrote;
@@ -49,7 +55,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Draining<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Draining<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let wrote = Pin::new(&mut self.inner).poll_write(context, bytes);
         self.judge(wrote, context)
     }

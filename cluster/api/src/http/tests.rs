@@ -12,11 +12,11 @@ use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use saltern_consensus::admission::rejections::RejectionLog;
-use saltern_consensus::space::DiskSpace;
 use saltern_consensus::handle::{ProposeError, Quorum, RaftStatus};
+use saltern_consensus::space::DiskSpace;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::CommandError;
-use saltern_wire::api::{DEADLINE_HEADER, ApiErrorBody, ApiErrorCode, Submit};
+use saltern_wire::api::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, Submit};
 use saltern_wire::io::Clock;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::master::MasterState;
@@ -66,7 +66,9 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
     ] {
         let admitted = authenticator().admit(caller, headers).await;
         match expect {
-            Some(name) => assert_eq!(admitted, Ok(Operator::vouched(name)), "{caller:?} {headers:?}"),
+            Some(name) => {
+                assert_eq!(admitted, Ok(Operator::vouched(name)), "{caller:?} {headers:?}")
+            }
             None => {
                 let HttpError(failure) = admitted.expect_err("refused");
                 assert_eq!(failure.code, ApiErrorCode::Denied, "{caller:?} {headers:?}");
@@ -74,10 +76,17 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
             }
         }
     }
-    let HttpError(failure) = authenticator().admit(local(12_345), &none).await.expect_err("neither root nor the master");
-    assert!(failure.message.contains("may not use this socket: run as root or as user 990"), "{failure}");
+    let HttpError(failure) =
+        authenticator().admit(local(12_345), &none).await.expect_err("neither root nor the master");
+    assert!(
+        failure.message.contains("may not use this socket: run as root or as user 990"),
+        "{failure}"
+    );
     let without = Authenticator::new(None, OWN_UID);
-    assert!(without.admit(remote, &bearer("Bearer ")).await.is_err(), "no token is not an empty one");
+    assert!(
+        without.admit(remote, &bearer("Bearer ")).await.is_err(),
+        "no token is not an empty one"
+    );
 }
 
 fn patience() -> Patience {
@@ -87,7 +96,8 @@ fn patience() -> Patience {
 
 /// A router with every layer of the real one, over handlers that need no truth.
 fn router() -> Router {
-    let echo = |Extension(Operator { name, .. }): Extension<Operator>, JsonBody(submit): JsonBody<Submit>| async move {
+    let echo = |Extension(Operator { name, .. }): Extension<Operator>,
+                JsonBody(submit): JsonBody<Submit>| async move {
         format!("{name} {}", submit.function)
     };
     let slow = || async {
@@ -131,7 +141,11 @@ fn as_root(mut request: Request<Body>) -> Request<Body> {
 #[tokio::test(start_paused = true)]
 async fn every_refusal_has_the_same_body() {
     let request = |method: &str, path: &str, body: &str| {
-        Request::builder().method(method).uri(path).body(Body::from(body.to_owned())).expect("a request")
+        Request::builder()
+            .method(method)
+            .uri(path)
+            .body(Body::from(body.to_owned()))
+            .expect("a request")
     };
     let good = r#"{"target": {"expression": "*"}, "function": "test.ping"}"#;
     let (status, _, body) = ask(as_root(request("POST", "/submit", good))).await;
@@ -143,13 +157,38 @@ async fn every_refusal_has_the_same_body() {
         (as_root(request("POST", "/submit", "{")), 400, ApiErrorCode::Invalid, "EOF"),
         (as_root(request("POST", "/submit", "{\"fun\": 1}")), 400, ApiErrorCode::Invalid, "fun"),
         (as_root(request("POST", "/submit", &long)), 400, ApiErrorCode::Invalid, "1048576"),
-        (as_root(request("GET", "/submit", "")), 400, ApiErrorCode::Invalid, "/submit does not take GET"),
+        (
+            as_root(request("GET", "/submit", "")),
+            400,
+            ApiErrorCode::Invalid,
+            "/submit does not take GET",
+        ),
         (as_root(request("GET", "/v9/keys", "")), 404, ApiErrorCode::NotFound, "/v9/keys"),
         (as_root(request("GET", "/slow", "")), 429, ApiErrorCode::Busy, "30000 ms"),
-        (as_root(request("POST", "/slow", "")), 503, ApiErrorCode::Unknown, "30000 ms: the outcome is unknown"),
-        (as_root(hasty(request("POST", "/slow", ""), "1500")), 503, ApiErrorCode::Unknown, "1500 ms"),
-        (as_root(hasty(request("POST", "/slow", ""), "soon")), 400, ApiErrorCode::Invalid, "\"soon\""),
-        (as_root(hasty(request("POST", "/slow", ""), "0")), 400, ApiErrorCode::Invalid, "at least 1"),
+        (
+            as_root(request("POST", "/slow", "")),
+            503,
+            ApiErrorCode::Unknown,
+            "30000 ms: the outcome is unknown",
+        ),
+        (
+            as_root(hasty(request("POST", "/slow", ""), "1500")),
+            503,
+            ApiErrorCode::Unknown,
+            "1500 ms",
+        ),
+        (
+            as_root(hasty(request("POST", "/slow", ""), "soon")),
+            400,
+            ApiErrorCode::Invalid,
+            "\"soon\"",
+        ),
+        (
+            as_root(hasty(request("POST", "/slow", ""), "0")),
+            400,
+            ApiErrorCode::Invalid,
+            "at least 1",
+        ),
     ] {
         let (answered, failure) = failure(request).await;
         assert_eq!((answered.as_u16(), failure.code), (status, code), "{failure}");
@@ -187,7 +226,13 @@ fn the_truth_is_quoted_with_the_code_that_decides_the_exit() {
 #[test]
 fn readiness_names_what_is_missing() {
     let raft = |fresh: bool, last_log, applied| RaftStatus {
-        quorum: Quorum { fresh, contact: fresh, stale_ms: (!fresh).then_some(7), leader: None, term: 1 },
+        quorum: Quorum {
+            fresh,
+            contact: fresh,
+            stale_ms: (!fresh).then_some(7),
+            leader: None,
+            term: 1,
+        },
         members: Vec::new(),
         last_log,
         applied,
@@ -199,10 +244,12 @@ fn readiness_names_what_is_missing() {
         free_bytes,
         reserve_bytes: 1 << 30,
     };
-    // Without room for returns they wait on the minions; without room for jobs the master is not ready.
+    // Without room for returns they wait on the minions; without room for jobs the master is not
+    // ready.
     for (free_bytes, expect) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
         let found = checks(&raft(true, 10, 10), Some(MasterState::Active), &room(free_bytes));
-        let failed: Vec<_> = found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
+        let failed: Vec<_> =
+            found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
         assert_eq!(failed, ["disk_space"][..expect], "{free_bytes}");
     }
     for (raft, own, expect) in [
@@ -214,7 +261,8 @@ fn readiness_names_what_is_missing() {
         (raft(false, 10, 10), None, vec!["quorum", "caught_up"]),
     ] {
         let found = checks(&raft, own, &room(4 << 30));
-        let failed: Vec<_> = found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
+        let failed: Vec<_> =
+            found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
         assert_eq!(failed, expect, "{raft:?} {own:?}");
     }
 }
@@ -256,7 +304,11 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     let stop = CancellationToken::new();
     let rejections = patience().rejections;
     let router = Router::new().route("/livez", get(health::livez));
-    tasks.spawn(serve_unix(unix, ConnectionContext::new(router, Arc::clone(&rejections), stop.clone()), tasks.clone()));
+    tasks.spawn(serve_unix(
+        unix,
+        ConnectionContext::new(router, Arc::clone(&rejections), stop.clone()),
+        tasks.clone(),
+    ));
     let mut held = Vec::new();
     let refused = loop {
         let mut stream = UnixStream::connect(&path).await.expect("connected");
@@ -272,7 +324,11 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     };
     assert_eq!(held.len(), serve::CONNECTIONS_MAX / 2);
     let (head, body) = refused.split_once("\r\n\r\n").expect("a head and a body");
-    assert!(head.starts_with("HTTP/1.1 429") && head.contains(&format!("content-length: {}", body.len())), "{head}");
+    assert!(
+        head.starts_with("HTTP/1.1 429")
+            && head.contains(&format!("content-length: {}", body.len())),
+        "{head}"
+    );
     let body: ApiErrorBody = serde_json::from_str(body).expect(body);
     assert_eq!(body.error.code, ApiErrorCode::Busy);
     assert_eq!(rejections.refused(saltern_consensus::admission::rejections::Reason::ApiClient), 1);
@@ -302,7 +358,8 @@ async fn the_socket_serves_its_own_user_and_stops_when_told() {
     let stop = CancellationToken::new();
     let own = Authenticator::new(None, rustix::process::geteuid().as_raw());
     let who = |Extension(Operator { name, .. }): Extension<Operator>| async move { name };
-    let router = Router::new().route("/who", get(who)).route_layer(from_fn_with_state(own, authorise));
+    let router =
+        Router::new().route("/who", get(who)).route_layer(from_fn_with_state(own, authorise));
     tasks.spawn(serve_unix(
         listener,
         ConnectionContext::new(router, patience().rejections, stop.clone()),

@@ -1,14 +1,14 @@
 //! The audit log: reading it, and recording actions that are not commands.
 
 use super::{Answered, Api};
-use crate::http::{Operator, Query, HttpError};
+use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{AuditCommand, Command};
 use saltern_wire::RequestId;
-use saltern_wire::api::{AuditPage, ApiErrorCode};
+use saltern_wire::api::{ApiErrorCode, AuditPage};
 use saltern_wire::audit::{AuditEntry, DONE};
 use saltern_wire::target::Glob;
 use schemars::JsonSchema;
@@ -25,7 +25,8 @@ const PAGE_MAX: usize = 1000;
 /// Longest pattern of an action.
 const PATTERN_BYTES_MAX: usize = 256;
 
-/// Most steps that such a pattern may take for an action of [`ACTION_BYTES`]. Apply waits while a page matches thousands of them.
+/// Most steps that such a pattern may take for an action of [`ACTION_BYTES`]. Apply waits while a
+/// page matches thousands of them.
 const PATTERN_STEPS_MAX: u64 = 1_000;
 
 /// More than the length of any action. Their names come from the code, not from a client.
@@ -61,7 +62,9 @@ pub async fn list(
     let invalid = |message: String| Err(HttpError::new(ApiErrorCode::Invalid, message));
     let limit = wanted.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
-        return invalid(format!("a page of {limit} entries: ask for 1 to {PAGE_MAX}, and for the rest with `before`"));
+        return invalid(format!(
+            "a page of {limit} entries: ask for 1 to {PAGE_MAX}, and for the rest with `before`"
+        ));
     }
     if wanted.before.is_some() && wanted.after.is_some() {
         return invalid("`before` goes back and `after` goes on: give one of them".into());
@@ -74,7 +77,10 @@ pub async fn list(
     }
     let action = wanted.action.as_deref().map(Glob::new);
     if action.as_ref().is_some_and(|action| action.steps_max(ACTION_BYTES) > PATTERN_STEPS_MAX) {
-        return invalid("the pattern of an action is too expensive: use fewer ? and [...] between its stars".into());
+        return invalid(
+            "the pattern of an action is too expensive: use fewer ? and [...] between its stars"
+                .into(),
+        );
     }
     api.read(move |api, state| {
         let now = api.consensus.now().max(state.time());
@@ -82,7 +88,9 @@ pub async fn list(
             wanted.actor.as_ref().is_none_or(|actor| entry.actor == *actor)
                 && action.as_ref().is_none_or(|action| action.matches(&entry.action))
                 && wanted.via.is_none_or(|via| entry.via.0 == via)
-                && wanted.within_ms.is_none_or(|within| now.since(entry.time) <= Duration::from_millis(within))
+                && wanted
+                    .within_ms
+                    .is_none_or(|within| now.since(entry.time) <= Duration::from_millis(within))
                 && (!wanted.refused || entry.outcome != DONE)
         };
         let piece = state.audit(wanted.after, wanted.before, limit, &fits)?;
@@ -92,9 +100,16 @@ pub async fn list(
 }
 
 impl Api {
-    /// Puts what `operator` did, or tried to, into the audit log, where no command of its own does that. It is done whether it
-    /// can be noted or not: who looks after a cluster without a quorum is not to be stopped by a log that cannot be written.
-    pub(crate) async fn note(&self, operator: &Operator, action: &str, target: &str, outcome: Option<&str>) {
+    /// Puts what `operator` did, or tried to, into the audit log, where no command of its own does
+    /// that. It is done whether it can be noted or not: who looks after a cluster without a quorum
+    /// is not to be stopped by a log that cannot be written.
+    pub(crate) async fn note(
+        &self,
+        operator: &Operator,
+        action: &str,
+        target: &str,
+        outcome: Option<&str>,
+    ) {
         self.note_under(None, operator, action, target, outcome).await;
     }
 
@@ -108,7 +123,8 @@ impl Api {
         outcome: Option<&str>,
     ) {
         let outcome = outcome.map(str::to_owned);
-        let note = AuditCommand::Note { action: action.to_owned(), target: target.to_owned(), outcome };
+        let note =
+            AuditCommand::Note { action: action.to_owned(), target: target.to_owned(), outcome };
         let write = ProposeRequest::control(Command::Audit(note))
             .with_id(name)
             .on_behalf_of(operator.actor())

@@ -1,9 +1,10 @@
-//! Plans and state runs as distinct changes, and drift by minion. `POST /v1/jobs` makes and applies plans.
+//! Plans and state runs as distinct changes, and drift by minion. `POST /v1/jobs` makes and applies
+//! plans.
 
 use super::extract::Fresh;
 use super::job::no_such_job;
 use super::{Answered, Api};
-use crate::http::{Operator, PathPart, HttpError};
+use crate::http::{HttpError, Operator, PathPart};
 use axum::Extension;
 use axum::extract::State;
 use saltern_delivery::watch::{ViewError, changes};
@@ -19,9 +20,13 @@ pub async fn show(
     PathPart(id): PathPart,
     _: Fresh,
 ) -> Answered<Changes> {
-    let id = id.parse::<PlanId>().map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
+    let id = id
+        .parse::<PlanId>()
+        .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     api.read_in_steps(move |api, state| {
-        changes::changes(state, &api.presence, id, &operator.sight).map_err(refusal)?.ok_or_else(|| no_such_job(id.jid))
+        changes::changes(state, &api.presence, id, &operator.sight)
+            .map_err(refusal)?
+            .ok_or_else(|| no_such_job(id.jid))
     })
     .await
 }

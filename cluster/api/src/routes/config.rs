@@ -1,7 +1,7 @@
 //! Replicated settings.
 
 use super::{Answered, Api, step_name};
-use crate::http::{JsonBody, Operator, PathPart, HttpError};
+use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State;
@@ -25,7 +25,8 @@ pub async fn set(
     JsonBody(value): JsonBody<Value>,
 ) -> Answered<Settings> {
     let name = name.bind(&api, &operator, "config.set", &(&setting, &value))?;
-    let commands = settings::plan_change(&api.consensus, &setting, &value).map_err(|error| refusal(&error))?;
+    let commands =
+        settings::plan_change(&api.consensus, &setting, &value).map_err(|error| refusal(&error))?;
     for (step, command) in (0..).zip(commands) {
         api.propose(&operator, command, step_name(name, step)).await?.applied?;
     }
@@ -37,7 +38,9 @@ pub async fn set(
 fn refusal(error: &InvalidSetting) -> HttpError {
     let code = match error {
         InvalidSetting::Malformed(SettingError::Unknown { .. }) => ApiErrorCode::NotFound,
-        InvalidSetting::Malformed(SettingError::Value { .. }) | InvalidSetting::Unsuitable(_) => ApiErrorCode::Invalid,
+        InvalidSetting::Malformed(SettingError::Value { .. }) | InvalidSetting::Unsuitable(_) => {
+            ApiErrorCode::Invalid
+        }
     };
     HttpError::new(code, error.to_string())
 }

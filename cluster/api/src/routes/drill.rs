@@ -3,7 +3,7 @@
 //! Every request is for this master alone. The caller must be an admin, and the replicated setting
 //! `drills_allowed` must be on; to end what was begun, neither setting nor quorum is needed.
 
-use crate::http::{JsonBody, Operator, HttpError};
+use crate::http::{HttpError, JsonBody, Operator};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::{Answered, Api};
 use axum::Extension;
@@ -15,7 +15,7 @@ use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault, FaultView, LeaseView};
 use saltern_wire::cast;
-use saltern_wire::{MasterId, MinionId, Ordinal, LogIndex};
+use saltern_wire::{LogIndex, MasterId, MinionId, Ordinal};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,8 @@ use std::time::Duration;
 /// The setting that allows drills.
 const ALLOWS: &str = "drills_allowed";
 
-/// How long a master that is to be gone answers first, so that the coordinator hears that it was struck.
+/// How long a master that is to be gone answers first, so that the coordinator hears that it was
+/// struck.
 const ANSWER_FIRST: Duration = Duration::from_millis(50);
 
 /// `GET /v1/drill`
@@ -45,18 +46,28 @@ pub async fn ask(
         DrillRequest::Begin { drill: id, title, lease_ms } => {
             require_allowed(&api)?;
             drill.with(|active_faults, now| active_faults.begin(&id, &title, lease_ms, now))?;
-            tracing::warn!(drill = id, title, operator = operator.name, "this master takes part in a drill");
+            tracing::warn!(
+                drill = id,
+                title,
+                operator = operator.name,
+                "this master takes part in a drill"
+            );
             let name = shared_name(&["begin", &id]);
-            api.note_under(Some(name), &operator, "drill.begin", &format!("{title} ({id})"), None).await;
+            api.note_under(Some(name), &operator, "drill.begin", &format!("{title} ({id})"), None)
+                .await;
         }
         DrillRequest::Renew { drill: id, title, lease_ms, undo_list } => {
             require_allowed(&api)?;
-            drill.with(|active_faults, now| active_faults.renew(&id, &title, lease_ms, undo_list, now))?;
+            drill.with(|active_faults, now| {
+                active_faults.renew(&id, &title, lease_ms, undo_list, now)
+            })?;
         }
         DrillRequest::Inject { drill: id, fault, duration_ms } => {
             require_allowed(&api)?;
             let peers = peers(&api, &fault)?;
-            drill.with(|active_faults, now| active_faults.strike(&id, fault.clone(), peers, duration_ms, now))?;
+            drill.with(|active_faults, now| {
+                active_faults.strike(&id, fault.clone(), peers, duration_ms, now)
+            })?;
             tracing::warn!(
                 drill = id,
                 fault = fault.name(),
@@ -68,7 +79,11 @@ pub async fn ask(
         }
         DrillRequest::Revert { drill: id } => {
             drill.with(|active_faults, now| active_faults.revert(&id, now))?;
-            tracing::warn!(drill = id, operator = operator.name, "a drill's faults are reverted here");
+            tracing::warn!(
+                drill = id,
+                operator = operator.name,
+                "a drill's faults are reverted here"
+            );
         }
         DrillRequest::End { drill: id } => {
             drill.with(|active_faults, now| active_faults.end(&id, now));
@@ -77,8 +92,12 @@ pub async fn ask(
         DrillRequest::Canary { drill: id, value } => {
             drill.with(|active_faults, now| active_faults.require(&id, now))?;
             let name = name.bind(&api, &operator, "drill.canary", &(&id, value))?;
-            let command = Command::Settings(SettingsCommand::Set { name: "drill_canary".into(), value: json!(value) });
-            // Without an actor: the audit log has room for what people do, and an hour of canary writes would fill it.
+            let command = Command::Settings(SettingsCommand::Set {
+                name: "drill_canary".into(),
+                value: json!(value),
+            });
+            // Without an actor: the audit log has room for what people do, and an hour of canary
+            // writes would fill it.
             let write = ProposeRequest::control(command).with_id(name).within(api.left());
             let entry = api.consensus.propose(write).await?;
             entry.applied?;
@@ -89,7 +108,8 @@ pub async fn ask(
 }
 
 fn of(api: &Api) -> Result<&Drill, HttpError> {
-    let message = "this master is not one that drills can be made with: it runs inside another program";
+    let message =
+        "this master is not one that drills can be made with: it runs inside another program";
     api.drill.as_ref().ok_or_else(|| HttpError::new(ApiErrorCode::Conflict, message))
 }
 
@@ -97,8 +117,10 @@ fn require_allowed(api: &Api) -> Result<(), HttpError> {
     if api.consensus.tables().settings().drills_allowed {
         return Ok(());
     }
-    let message =
-        format!("this cluster allows no drills: `saltern config set {ALLOWS} true`, and false when you are done");
+    let message = format!(
+        "this cluster allows no drills: `saltern config set {ALLOWS} true`, \
+         and false when you are done"
+    );
     Err(HttpError::new(ApiErrorCode::Denied, message))
 }
 
@@ -106,19 +128,28 @@ fn require_allowed(api: &Api) -> Result<(), HttpError> {
 fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
     let names = match fault {
         Fault::Cut { peers, .. } | Fault::Slow { peers, .. } => peers,
-        Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} | Fault::Disk { .. } | Fault::Clock { .. } => {
+        Fault::Crash { .. }
+        | Fault::Freeze { .. }
+        | Fault::Restart {}
+        | Fault::Disk { .. }
+        | Fault::Clock { .. } => {
             return Ok(Vec::new());
         }
     };
     let master_list = api.master_list().ok_or_else(|| {
-        let message = "this master has not caught up with its cluster yet: try again, or ask another one";
+        let message =
+            "this master has not caught up with its cluster yet: try again, or ask another one";
         HttpError::new(ApiErrorCode::NoQuorum, message)
     })?;
     let find = |name: &String| {
         let found = master_list.masters.iter().find(|master| master.name == *name);
         found.map(|master| master.id).filter(|id| *id != api.consensus.id()).ok_or_else(|| {
-            let known: Vec<&str> = master_list.masters.iter().map(|master| master.name.as_str()).collect();
-            let message = format!("{name:?} is no other master of this cluster: there are {}", known.join(", "));
+            let known: Vec<&str> =
+                master_list.masters.iter().map(|master| master.name.as_str()).collect();
+            let message = format!(
+                "{name:?} is no other master of this cluster: there are {}",
+                known.join(", ")
+            );
             HttpError::new(ApiErrorCode::NotFound, message)
         })
     };
@@ -141,8 +172,12 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                 let error = down::exec_again(Some(Duration::from_millis(down_ms)));
                 tracing::error!(%error, "a drill failed to crash this master");
             }
-            Fault::Freeze { duration_ms } => match down::freeze(Duration::from_millis(duration_ms)).await {
-                Ok(()) => tracing::warn!(duration_ms, "this master was frozen by a drill, and goes on"),
+            Fault::Freeze { duration_ms } => match down::freeze(Duration::from_millis(duration_ms))
+                .await
+            {
+                Ok(()) => {
+                    tracing::warn!(duration_ms, "this master was frozen by a drill, and goes on")
+                }
                 Err(error) => tracing::error!(%error, "a drill failed to freeze this master"),
             },
             Fault::Restart {} => {
@@ -157,8 +192,7 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
 fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
     let settings = api.consensus.tables().settings();
     let room = api.consensus.space().room();
-    let left =
-        |until: Duration, now: Duration| cast::millis(until.saturating_sub(now));
+    let left = |until: Duration, now: Duration| cast::millis(until.saturating_sub(now));
     let (lease, faults, owes, reverted_alone) = drill.with(|active_faults, now| {
         active_faults.handle_time(now);
         let lease = active_faults.lease().map(|lease| LeaseView {
@@ -166,8 +200,10 @@ fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
             title: lease.title.clone(),
             remaining_ms: left(lease.until, now),
         });
-        let shown =
-            |suffered: &Suffered| FaultView { fault: suffered.fault.clone(), remaining_ms: left(suffered.until, now) };
+        let shown = |suffered: &Suffered| FaultView {
+            fault: suffered.fault.clone(),
+            remaining_ms: left(suffered.until, now),
+        };
         (
             lease,
             active_faults.suffered().iter().map(shown).collect(),
@@ -209,7 +245,8 @@ fn digest(api: &Api) -> String {
     if let Some(settings) = settings.as_object_mut() {
         settings.remove("drill_canary");
     }
-    let master_list = api.master_list().map(|master_list| (master_list.generation, master_list.version));
+    let master_list =
+        api.master_list().map(|master_list| (master_list.generation, master_list.version));
     let text = json!({ "settings": settings, "master_list": master_list }).to_string();
     blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
 }

@@ -1,7 +1,8 @@
-//! Reports of drills: kept by each master that is sent one, read by any viewer. Their verdicts stand in the audit log, once each.
+//! Reports of drills: kept by each master that is sent one, read by any viewer. Their verdicts
+//! stand in the audit log, once each.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, HttpError};
+use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
@@ -54,7 +55,10 @@ pub async fn keep(
 pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportSummary>> {
     api.read_in_steps(|api, _| {
         let failed = |error: std::io::Error| {
-            HttpError::new(ApiErrorCode::Internal, format!("the reports of drills cannot be read: {error}; see the disk"))
+            HttpError::new(
+                ApiErrorCode::Internal,
+                format!("the reports of drills cannot be read: {error}; see the disk"),
+            )
         };
         api.reports.list(LISTED_MAX).map_err(failed)
     })
@@ -62,16 +66,25 @@ pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportS
 }
 
 /// `GET /v1/drills/{name}`
-pub async fn show(State(api): State<Arc<Api>>, PathPart(name): PathPart, _: Fresh) -> Answered<Value> {
+pub async fn show(
+    State(api): State<Arc<Api>>,
+    PathPart(name): PathPart,
+    _: Fresh,
+) -> Answered<Value> {
     let name = named(&name)?;
     api.read_in_steps(move |api, _| match api.reports.read(&name) {
         Ok(Some(report)) => Ok(report),
         Ok(None) => {
-            let message =
-                format!("there is no report {name} at this master: it was not sent here, or has been forgotten");
+            let message = format!(
+                "there is no report {name} at this master: it was not sent here, \
+                 or has been forgotten"
+            );
             Err(HttpError::new(ApiErrorCode::NotFound, message))
         }
-        Err(error) => Err(HttpError::new(ApiErrorCode::Internal, format!("the report {name} cannot be read: {error}"))),
+        Err(error) => Err(HttpError::new(
+            ApiErrorCode::Internal,
+            format!("the report {name} cannot be read: {error}"),
+        )),
     })
     .await
 }

@@ -1,8 +1,9 @@
-//! Enrolment tokens and `autosign_grains`. The client draws or reads the secrets; masters see their public keys only.
+//! Enrolment tokens and `autosign_grains`. The client draws or reads the secrets; masters see their
+//! public keys only.
 
 use super::extract::{Fresh, RequestName};
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, HttpError};
+use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use axum::Extension;
 use axum::extract::State;
 use saltern_store::command::{Command, KeyCommand};
@@ -37,8 +38,12 @@ pub async fn revoke(
     PathPart(id): PathPart,
     name: RequestName,
 ) -> Answered<TokenId> {
-    let id = id.parse::<TokenId>().map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
+    let id = id
+        .parse::<TokenId>()
+        .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     let name = name.bind(&api, &operator, "enrolment.revoke", &id)?;
-    api.propose(&operator, Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(id))), name).await?.applied?;
+    api.propose(&operator, Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(id))), name)
+        .await?
+        .applied?;
     Ok(api.answer(id))
 }

@@ -1,4 +1,5 @@
-//! Extractors that need the master's state: the request id of a write, and the freshness that a read asks for.
+//! Extractors that need the master's state: the request id of a write, and the freshness that a
+//! read asks for.
 
 use crate::http::asking::asking;
 use crate::http::error::HttpError;
@@ -10,7 +11,7 @@ use saltern_consensus::handle::ProposeError;
 use saltern_store::command::CommandError;
 use saltern_wire::api::{ApiErrorCode, JoinRequest, REQUEST_HEADER};
 use saltern_wire::io::draw;
-use saltern_wire::{RequestId, LogIndex};
+use saltern_wire::{LogIndex, RequestId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -19,13 +20,15 @@ use std::time::Duration;
 /// How long a query waits for the revision or the confirmation that it asks for.
 pub const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long it waits for a confirmation if there is no quorum contact to begin with: a master that just woke finds it at
-/// once, one that is cut off should say so soon.
+/// How long it waits for a confirmation if there is no quorum contact to begin with: a master that
+/// just woke finds it at once, one that is cut off should say so soon.
 const CUT_OFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The request id that a client sent with a write. Without one an id is drawn, and a retry is another write.
+/// The request id that a client sent with a write. Without one an id is drawn, and a retry is
+/// another write.
 ///
-/// Clients choose these ids freely, so a handler gets at the id only by binding it to the caller and the request.
+/// Clients choose these ids freely, so a handler gets at the id only by binding it to the caller
+/// and the request.
 pub struct RequestName(RequestId);
 
 impl RequestName {
@@ -36,11 +39,12 @@ impl RequestName {
 
     /// Returns the id under which `operator` does `action` with these `arguments`.
     ///
-    /// `arguments` are what the client sent and sends again in a retry, never what a master resolved or drew. Their digest goes into
-    /// the log, so they must not hold a secret that could be guessed.
+    /// `arguments` are what the client sent and sends again in a retry, never what a master
+    /// resolved or drew. Their digest goes into the log, so they must not hold a secret that could
+    /// be guessed.
     ///
-    /// Fails with `Conflict` if `operator` has used the id for a different request. This master may not know that yet; then the
-    /// state machine refuses the proposal in the same words.
+    /// Fails with `Conflict` if `operator` has used the id for a different request. This master may
+    /// not know that yet; then the state machine refuses the proposal in the same words.
     pub fn bind(
         self,
         api: &Api,
@@ -55,17 +59,31 @@ impl RequestName {
         self.bind_to(api, &caller, action, arguments)
     }
 
-    /// Does the same as [`RequestName::bind`] for a machine that joins as a master, which is known by its key.
+    /// Does the same as [`RequestName::bind`] for a machine that joins as a master, which is known
+    /// by its key.
     pub fn bind_joiner(self, api: &Api, request: &JoinRequest) -> Result<RequestId, HttpError> {
-        self.bind_to(api, &format!("joiner {}", request.joiner.public_key.fingerprint()), "cluster.join", request)
+        self.bind_to(
+            api,
+            &format!("joiner {}", request.joiner.public_key.fingerprint()),
+            "cluster.join",
+            request,
+        )
     }
 
-    fn bind_to(self, api: &Api, caller: &str, action: &str, arguments: &impl Serialize) -> Result<RequestId, HttpError> {
+    fn bind_to(
+        self,
+        api: &Api,
+        caller: &str,
+        action: &str,
+        arguments: &impl Serialize,
+    ) -> Result<RequestId, HttpError> {
         let content = serde_json::to_vec(&(action, arguments))
             .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
         let bound = self.0.bind(caller, &content);
 
-        if let Some((_, Err(reused @ CommandError::RequestIdReused))) = api.consensus.tables().answer_to(bound)? {
+        if let Some((_, Err(reused @ CommandError::RequestIdReused))) =
+            api.consensus.tables().answer_to(bound)?
+        {
             return Err(reused.into());
         }
         Ok(bound)
@@ -84,7 +102,8 @@ impl FromRequestParts<Arc<Api>> for RequestName {
     }
 }
 
-/// Proof that this master's copy is as new as the query asked for with `revision=N` and `consistent=true`.
+/// Proof that this master's copy is as new as the query asked for with `revision=N` and
+/// `consistent=true`.
 pub struct Fresh(());
 
 impl Fresh {
@@ -110,7 +129,9 @@ impl FromRequestParts<Arc<Api>> for Fresh {
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let Query(wanted) = Query::<FreshnessQuery>::from_request_parts(parts, api).await?;
         if wanted.consistent {
-            let within = if api.consensus.quorum().contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT }.min(api.left());
+            let within =
+                if api.consensus.quorum().contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT }
+                    .min(api.left());
             api.consensus.confirm(within).await.map_err(unconfirmed)?;
             if let Some(asking) = asking() {
                 asking.confirm();
@@ -119,7 +140,12 @@ impl FromRequestParts<Arc<Api>> for Fresh {
         if let Some(revision) = wanted.revision {
             match api.consensus.reach(LogIndex(revision), FRESH_TIMEOUT.min(api.left())).await {
                 Ok(()) => {}
-                Err(ProposeError::Unknown | ProposeError::NoQuorum | ProposeError::Busy | ProposeError::NoRoom(_)) => {
+                Err(
+                    ProposeError::Unknown
+                    | ProposeError::NoQuorum
+                    | ProposeError::Busy
+                    | ProposeError::NoRoom(_),
+                ) => {
                     return Err(behind(api, revision));
                 }
                 Err(stopped @ ProposeError::Stopped) => return Err(stopped.into()),
@@ -133,18 +159,24 @@ impl FromRequestParts<Arc<Api>> for Fresh {
 fn unconfirmed(error: ProposeError) -> HttpError {
     match error {
         ProposeError::Stopped => error.into(),
-        ProposeError::NoQuorum | ProposeError::Unknown | ProposeError::Busy | ProposeError::NoRoom(_) => HttpError::new(
+        ProposeError::NoQuorum
+        | ProposeError::Unknown
+        | ProposeError::Busy
+        | ProposeError::NoRoom(_) => HttpError::new(
             ApiErrorCode::NoQuorum,
-            "no quorum: no majority confirms that this master is current; ask without `consistent`, or another master",
+            "no quorum: no majority confirms that this master is current; \
+             ask without `consistent`, or another master",
         ),
     }
 }
 
 /// This master has not applied `revision` in time.
 fn behind(api: &Api, revision: u64) -> HttpError {
-    let code = if api.consensus.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
+    let code =
+        if api.consensus.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
     let message = format!(
-        "this master has applied revision {}, not {revision}, and waited {} s: try again, or ask another master",
+        "this master has applied revision {}, not {revision}, and waited {} s: try again, \
+         or ask another master",
         api.consensus.revision(),
         FRESH_TIMEOUT.as_secs()
     );

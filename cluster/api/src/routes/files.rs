@@ -1,7 +1,7 @@
 //! Files and pillar trees: environments, what is in their revisions, and pushes of directories.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, Query, HttpError};
+use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::body::Body;
@@ -15,7 +15,9 @@ use saltern_sources::upload::{self, Upload};
 use saltern_sources::{Pusher, Sources};
 use saltern_wire::access::{Grant, Role};
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, Pushed, RemoveSources};
+use saltern_wire::api::files::{
+    EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, Pushed, RemoveSources,
+};
 use saltern_wire::environment::{EnvironmentRecord, FileRevision};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
 use schemars::JsonSchema;
@@ -68,7 +70,8 @@ pub struct PushQuery {
     files: ObjectId,
     /// The blob that lists modes other than 644 and 755, in lines such as `600 ssh/key`.
     modes: Option<ObjectId>,
-    /// How many git objects the body has: each is its kind, a blank, its size, a zero byte and its content.
+    /// How many git objects the body has: each is its kind, a blank, its size, a zero byte and its
+    /// content.
     count: u32,
     /// What `/v1/files/offer` answered.
     replaces: Option<ObjectId>,
@@ -83,8 +86,15 @@ pub async fn environments(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec
     let survey = api.files.survey().await;
     let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
     let view = |EnvironmentRecord { tree, name, current, .. }| {
-        let holders = masters.iter().filter(|master| survey.holds(master.id, tree, current.commit) == Some(true));
-        EnvironmentView { tree, name, masters: holders.map(|master| master.name.clone()).collect(), current }
+        let holders = masters
+            .iter()
+            .filter(|master| survey.holds(master.id, tree, current.commit) == Some(true));
+        EnvironmentView {
+            tree,
+            name,
+            masters: holders.map(|master| master.name.clone()).collect(),
+            current,
+        }
     };
     Ok(api.answer(records.into_iter().map(view).collect()))
 }
@@ -108,7 +118,9 @@ pub async fn list(
     Query(page): Query<PageQuery>,
     _: Fresh,
 ) -> Answered<Vec<FileView>> {
-    Ok(api.answer(api.browser(&operator, which).list(query.at.as_deref(), &query.path, page.after).await?))
+    Ok(api.answer(
+        api.browser(&operator, which).list(query.at.as_deref(), &query.path, page.after).await?,
+    ))
 }
 
 /// `GET /v1/files/content`
@@ -119,9 +131,11 @@ pub async fn content(
     Query(query): Query<PathQuery>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
-    let (size, content, copy) = api.browser(&operator, which).content(query.at.as_deref(), &query.path).await?;
+    let (size, content, copy) =
+        api.browser(&operator, which).content(query.at.as_deref(), &query.path).await?;
     api.tasks.spawn(copy);
-    let headers = [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_LENGTH, size.to_string())];
+    let headers =
+        [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_LENGTH, size.to_string())];
     Ok((headers, body_of(content)).into_response())
 }
 
@@ -134,7 +148,11 @@ pub async fn diff(
     Query(page): Query<PageQuery>,
     _: Fresh,
 ) -> Answered<Vec<FileChange>> {
-    Ok(api.answer(api.browser(&operator, which).diff(query.from.as_deref(), query.to.as_deref(), page.after).await?))
+    Ok(api.answer(
+        api.browser(&operator, which)
+            .diff(query.from.as_deref(), query.to.as_deref(), page.after)
+            .await?,
+    ))
 }
 
 /// A caller that may push to some environment. Other callers are refused before their body is read.
@@ -145,8 +163,10 @@ impl FromRequestParts<Arc<Api>> for MayPush {
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let pusher = parts.extensions.get::<Operator>().map(|operator| api.pusher(operator));
-        let pusher = pusher.filter(|pusher| TreeKind::ALL.into_iter().any(|tree| pusher.grant.pushes_to(tree)));
-        let message = "this token may not push to any environment: use one that was made with --push";
+        let pusher = pusher
+            .filter(|pusher| TreeKind::ALL.into_iter().any(|tree| pusher.grant.pushes_to(tree)));
+        let message =
+            "this token may not push to any environment: use one that was made with --push";
         pusher.map(Self).ok_or_else(|| HttpError::new(ApiErrorCode::Forbidden, message))
     }
 }
@@ -168,9 +188,11 @@ pub async fn push(
     Query(PushQuery { files, modes, count, replaces, subject }): Query<PushQuery>,
     body: Body,
 ) -> Answered<Pushed> {
-    let upload = Upload { tree, environment, root: Root { files, modes }, count, replaces, subject };
+    let upload =
+        Upload { tree, environment, root: Root { files, modes }, count, replaces, subject };
     let sources = Arc::clone(api.sources());
-    let pushed = api.detached(async move { upload::receive(&sources, &pusher, upload, reader_of(body)).await });
+    let pushed = api
+        .detached(async move { upload::receive(&sources, &pusher, upload, reader_of(body)).await });
     Ok(api.answer(pushed.await??))
 }
 
@@ -196,22 +218,27 @@ impl Api {
     pub(super) fn pusher(&self, operator: &Operator) -> Pusher {
         let grant = match operator.token {
             // A token that was revoked a moment ago is an operator without any right.
-            Some(id) => self.consensus.tables().token(id).map_or(Grant::of(Role::Operator), |held| held.record.grant),
+            Some(id) => self
+                .consensus
+                .tables()
+                .token(id)
+                .map_or(Grant::of(Role::Operator), |held| held.record.grant),
             None => Grant::of(operator.role),
         };
         Pusher { actor: operator.actor(), grant }
     }
 
-    /// Runs a push to its end even if its client goes away: otherwise git would work on after the push gave up its turn.
+    /// Runs a push to its end even if its client goes away: otherwise git would work on after the
+    /// push gave up its turn.
     pub(super) async fn detached<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, HttpError> {
-        let ended = self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(Box::pin(work))).await;
-        ended
-            .ok()
-            .flatten()
-            .ok_or_else(|| HttpError::new(ApiErrorCode::Unknown, "this master stops: push again, to another one"))
+        let ended =
+            self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(Box::pin(work))).await;
+        ended.ok().flatten().ok_or_else(|| {
+            HttpError::new(ApiErrorCode::Unknown, "this master stops: push again, to another one")
+        })
     }
 
     fn browser(&self, operator: &Operator, Which { tree, environment }: Which) -> Browser<'_> {

@@ -5,7 +5,8 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
 use saltern_wire::target::{Budget, Glob, OverBudget};
 
-/// A glob with one budget for the whole list. The budget is small, so a filter may run on a runtime's thread or while apply waits.
+/// A glob with one budget for the whole list. The budget is small, so a filter may run on a
+/// runtime's thread or while apply waits.
 pub(crate) struct GlobFilter {
     glob: Glob,
     budget: Budget,
@@ -16,7 +17,8 @@ impl GlobFilter {
     pub(crate) fn new(pattern: &str) -> Result<Self, HttpError> {
         if pattern.trim().is_empty() || pattern.len() > TARGET_GLOB_BYTES_MAX {
             let message = format!(
-                "the glob is blank or too long ({} bytes): give one of up to {TARGET_GLOB_BYTES_MAX} bytes, or '*' for all",
+                "the glob is blank or too long ({} bytes): give one of up to \
+                 {TARGET_GLOB_BYTES_MAX} bytes, or '*' for all",
                 pattern.len()
             );
             return Err(HttpError::new(ApiErrorCode::Invalid, message));
@@ -33,7 +35,11 @@ impl GlobFilter {
     }
 
     /// Returns the `items` whose `text` fits.
-    pub(crate) fn select<'a, T>(&mut self, items: &'a [T], text: impl Fn(&T) -> &str) -> Result<Vec<&'a T>, HttpError> {
+    pub(crate) fn select<'a, T>(
+        &mut self,
+        items: &'a [T],
+        text: impl Fn(&T) -> &str,
+    ) -> Result<Vec<&'a T>, HttpError> {
         let mut selected = Vec::new();
         for item in items {
             if self.matches(text(item))? {
@@ -45,7 +51,9 @@ impl GlobFilter {
 }
 
 fn too_expensive(over: OverBudget) -> HttpError {
-    let message = format!("the glob is too expensive: it needs {over}; use fewer ? and [...] between its stars");
+    let message = format!(
+        "the glob is too expensive: it needs {over}; use fewer ? and [...] between its stars"
+    );
     HttpError::new(ApiErrorCode::Invalid, message)
 }
 
@@ -56,7 +64,9 @@ mod tests {
     #[test]
     fn one_budget_covers_the_whole_list() {
         let ids = vec!["a".repeat(253); 20_000];
-        let select = |pattern: &str| GlobFilter::new(pattern)?.select(&ids, String::as_str).map(|found| found.len());
+        let select = |pattern: &str| {
+            GlobFilter::new(pattern)?.select(&ids, String::as_str).map(|found| found.len())
+        };
 
         assert_eq!(select("*prod*"), Ok(0));
         let refusal = select(&format!("*{}b*", "?".repeat(100))).expect_err("it is too slow");

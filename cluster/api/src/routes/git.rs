@@ -1,11 +1,12 @@
 //! `/git/files` and `/git/pillar` for git clients, and `/git/update` for the webhooks of forges.
 //!
-//! Only here may a token come as the password of Basic authentication. Browsers remember such passwords, so a push needs git's
-//! media type, which no page of another site can send. Refusals are plain text, which git shows as `remote:` lines.
+//! Only here may a token come as the password of Basic authentication. Browsers remember such
+//! passwords, so a push needs git's media type, which no page of another site can send. Refusals
+//! are plain text, which git shows as `remote:` lines.
 
 use super::Api;
 use super::files::{body_of, reader_of};
-use crate::http::{Operator, Query, HttpError, authorise};
+use crate::http::{HttpError, Operator, Query, authorise};
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
@@ -41,7 +42,8 @@ async fn refs(
     Path(tree): Path<String>,
     Query(RefsQuery { service }): Query<RefsQuery>,
 ) -> Result<Response, HttpError> {
-    let refs = smart::advertise(api.sources(), &api.pusher(&operator), tree_of(&tree)?, service).await?;
+    let refs =
+        smart::advertise(api.sources(), &api.pusher(&operator), tree_of(&tree)?, service).await?;
     Ok(answer(media_type(service, "advertisement"), refs.into()))
 }
 
@@ -54,7 +56,10 @@ async fn serve(
 ) -> Result<Response, HttpError> {
     let expected = media_type(service, "request");
     if headers.get(CONTENT_TYPE).is_none_or(|given| *given != expected) {
-        return Err(HttpError::new(ApiErrorCode::Invalid, format!("the body is not {expected}: use git")));
+        return Err(HttpError::new(
+            ApiErrorCode::Invalid,
+            format!("the body is not {expected}: use git"),
+        ));
     }
     let sources = Arc::clone(api.sources());
     let pusher = api.pusher(&operator);
@@ -62,14 +67,16 @@ async fn serve(
     let body = reader_of(body);
     let result = match service {
         Service::UploadPack => body_of(smart::upload_pack(&sources, &pusher, tree, body).await?),
-        Service::ReceivePack => {
-            api.detached(async move { smart::receive_pack(&sources, &pusher, tree, body).await }).await??.into()
-        }
+        Service::ReceivePack => api
+            .detached(async move { smart::receive_pack(&sources, &pusher, tree, body).await })
+            .await??
+            .into(),
     };
     Ok(answer(media_type(service, "result"), result))
 }
 
-/// Any token will do, and the body is not read: the call only brings forward what the interval would do.
+/// Any token will do, and the body is not read: the call only brings forward what the interval
+/// would do.
 async fn webhook(State(api): State<Arc<Api>>) -> Result<StatusCode, HttpError> {
     if api.followers.handle_webhook() {
         return Ok(StatusCode::ACCEPTED);
@@ -97,7 +104,10 @@ fn answer(media_type: String, body: Body) -> Response {
 async fn translate(mut request: Request, next: Next) -> Response {
     let Some(shown) = request.headers().get(AUTHORIZATION) else {
         // Git always begins like this, so it is neither logged nor counted as a failed attempt.
-        return refusal(StatusCode::UNAUTHORIZED, "give any user name, and an API token as the password");
+        return refusal(
+            StatusCode::UNAUTHORIZED,
+            "give any user name, and an API token as the password",
+        );
     };
     if let Some(bearer) = as_bearer(shown) {
         request.headers_mut().insert(AUTHORIZATION, bearer);
@@ -107,7 +117,8 @@ async fn translate(mut request: Request, next: Next) -> Response {
     if status.is_success() {
         return response;
     }
-    let body = axum::body::to_bytes(response.into_body(), API_BODY_BYTES_MAX).await.unwrap_or_default();
+    let body =
+        axum::body::to_bytes(response.into_body(), API_BODY_BYTES_MAX).await.unwrap_or_default();
     match serde_json::from_slice::<ApiErrorBody>(&body) {
         Ok(body) => refusal(status, &body.error.message),
         Err(_) => refusal(status, &String::from_utf8_lossy(&body)),
@@ -115,11 +126,14 @@ async fn translate(mut request: Request, next: Next) -> Response {
 }
 
 fn as_bearer(basic: &HeaderValue) -> Option<HeaderValue> {
-    let pair = String::from_utf8(BASE64_STANDARD.decode(basic.as_bytes().strip_prefix(b"Basic ")?).ok()?).ok()?;
+    let pair =
+        String::from_utf8(BASE64_STANDARD.decode(basic.as_bytes().strip_prefix(b"Basic ")?).ok()?)
+            .ok()?;
     format!("Bearer {}", pair.split_once(':')?.1).try_into().ok()
 }
 
 fn refusal(status: StatusCode, message: &str) -> Response {
-    let challenge = (status == StatusCode::UNAUTHORIZED).then_some([(WWW_AUTHENTICATE, "Basic realm=\"saltern\"")]);
+    let challenge = (status == StatusCode::UNAUTHORIZED)
+        .then_some([(WWW_AUTHENTICATE, "Basic realm=\"saltern\"")]);
     (status, challenge, format!("{message}\n")).into_response()
 }

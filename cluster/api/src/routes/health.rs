@@ -1,7 +1,8 @@
 //! Liveness, readiness and metrics, for probes and scrapers.
 //!
-//! `/livez` says that the process answers and depends on nothing else: restarting a master that has lost its quorum would
-//! make things worse. `/readyz` says whether this master is one to send operators and minions to.
+//! `/livez` says that the process answers and depends on nothing else: restarting a master that has
+//! lost its quorum would make things worse. `/readyz` says whether this master is one to send
+//! operators and minions to.
 
 use crate::http::error::HttpError;
 use crate::routes::Api;
@@ -9,14 +10,15 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use saltern_consensus::space::{DiskSpace, Level};
 use saltern_consensus::handle::RaftStatus;
+use saltern_consensus::space::{DiskSpace, Level};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::master::MasterState;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// Entries that a ready master may lack: below the noise of a busy cluster, and read in well under a second.
+/// Entries that a ready master may lack: below the noise of a busy cluster, and read in well under
+/// a second.
 const LAG_READY_MAX: u64 = 1000;
 
 /// One thing that readiness depends on.
@@ -35,12 +37,17 @@ pub async fn livez() -> &'static str {
 
 /// `GET /readyz`, with every check by name if the query says `verbose`.
 pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
-    let own = api.master_list().and_then(|master_list| master_list.master(api.consensus.id()).map(|master| master.state));
+    let own = api
+        .master_list()
+        .and_then(|master_list| master_list.master(api.consensus.id()).map(|master| master.state));
     let checks = checks(&api.consensus.status(), own, &api.consensus.space().room());
-    let faults: Vec<String> =
-        checks.iter().filter_map(|check| Some(format!("{}: {}", check.name, check.fault.as_ref()?))).collect();
-    let verbose =
-        uri.query().is_some_and(|query| query.split('&').any(|part| part.split('=').next() == Some("verbose")));
+    let faults: Vec<String> = checks
+        .iter()
+        .filter_map(|check| Some(format!("{}: {}", check.name, check.fault.as_ref()?)))
+        .collect();
+    let verbose = uri.query().is_some_and(|query| {
+        query.split('&').any(|part| part.split('=').next() == Some("verbose"))
+    });
     match (verbose, faults.is_empty()) {
         (true, ready) => {
             let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -54,13 +61,15 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
     }
 }
 
-/// Everything that readiness depends on. `own` is this master's state in the master list, `room` what its disk has left.
+/// Everything that readiness depends on. `own` is this master's state in the master list, `room`
+/// what its disk has left.
 pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> Vec<Check> {
     let quorum = (!raft.quorum.fresh).then(|| match raft.quorum.stale_ms {
         Some(ms) => format!("no contact to a majority of the masters for {ms} ms"),
         None => "no contact to a majority of the masters".into(),
     });
-    let newest = raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
+    let newest =
+        raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
     let lag = newest.unwrap_or(0).saturating_sub(raft.applied);
     let caught_up = match own {
         None => Some("this master is not in the master list that it has applied".into()),
@@ -70,7 +79,8 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
         }
         Some(MasterState::Active | MasterState::Draining) => None,
     };
-    let draining = (own == Some(MasterState::Draining)).then(|| "this master gives its minions away".to_owned());
+    let draining = (own == Some(MasterState::Draining))
+        .then(|| "this master gives its minions away".to_owned());
     // Returns wait on the minions; a master that takes no jobs is none to send operators to.
     let full = (room.level() >= Level::Critical).then(|| {
         let mib = |bytes: u64| bytes / (1024 * 1024);
@@ -107,9 +117,11 @@ pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
             let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             ([(header::CONTENT_TYPE, kind)], text).into_response()
         }
-        Err(error) => {
-            HttpError::new(ApiErrorCode::Internal, format!("the metrics cannot be written: {error}")).into_response()
-        }
+        Err(error) => HttpError::new(
+            ApiErrorCode::Internal,
+            format!("the metrics cannot be written: {error}"),
+        )
+        .into_response(),
     }
 }
 

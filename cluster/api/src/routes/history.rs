@@ -2,11 +2,11 @@
 
 use super::job::no_such_job;
 use super::{Answered, Api};
-use crate::http::{Operator, PathPart, Query, HttpError};
+use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
-use saltern_delivery::watch::history::{known, history};
+use saltern_delivery::watch::history::{history, known};
 use saltern_delivery::watch::view::master_list_of;
 use saltern_wire::api::{ApiErrorCode, JobHistory};
 use saltern_wire::{JobId, MinionId};
@@ -38,7 +38,10 @@ pub async fn tell(
             Some(known) => Ok(history(&known)),
             None if state.job(&jid)?.is_none() => Err(no_such_job(jid)),
             None => {
-                let message = format!("{minion} was not among the targets of {jid}: saltern job show {jid} names them");
+                let message = format!(
+                    "{minion} was not among the targets of {jid}: \
+                     saltern job show {jid} names them"
+                );
                 Err(HttpError::new(ApiErrorCode::NoMatch, message))
             }
         }

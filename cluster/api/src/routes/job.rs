@@ -3,7 +3,7 @@
 use super::event::stream;
 use super::filter::GlobFilter;
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, Query, HttpError};
+use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State;
@@ -18,7 +18,9 @@ use saltern_delivery::watch::{Returns, ViewError, job_view};
 use saltern_store::Tables;
 use saltern_store::command::Reply;
 use saltern_store::view::JobSummary as Held;
-use saltern_wire::api::{ApiErrorCode, JobEvent, JobPage, JobState, JobSummary, JobView, Submit, Submitted};
+use saltern_wire::api::{
+    ApiErrorCode, JobEvent, JobPage, JobState, JobSummary, JobView, Submit, Submitted,
+};
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use schemars::JsonSchema;
@@ -37,10 +39,12 @@ const VIEW_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most bytes of jobs in a page, within one job: what a page of ordinary jobs never has.
 const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Jobs that are read at one time for a page: with the longest arguments they are what memory bears.
+/// Jobs that are read at one time for a page: with the longest arguments they are what memory
+/// bears.
 const PAGE_STEP: usize = 64;
 
-/// Jobs that are looked through for one page: an operator who sees few of them gets a short one that says where to go on.
+/// Jobs that are looked through for one page: an operator who sees few of them gets a short one
+/// that says where to go on.
 const LOOKED_AT_MAX: usize = 4 * PAGE_MAX;
 
 /// How long before its opening a job may have been named: far longer than a proposal lives.
@@ -77,13 +81,15 @@ pub async fn submit(
     JsonBody(submit): JsonBody<Submit>,
 ) -> Answered<Submitted> {
     // One that cannot be read is passed over, as the recommendation says.
-    let trace = headers.get(TRACE_HEADER).and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
+    let trace =
+        headers.get(TRACE_HEADER).and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
     let name = name.bind(&api, &operator, "job.start", &submit)?;
     if let Some(submitted) = submitted_before(&api, name)? {
         return Ok(api.answer(submitted));
     }
     let function = submit.function.clone();
-    let (submitted, _) = api.jobs.submit_as(operator.actor(), trace.clone(), submit, name, api.left()).await?;
+    let (submitted, _) =
+        api.jobs.submit_as(operator.actor(), trace.clone(), submit, name, api.left()).await?;
     let jid = submitted.jid;
     let minions = submitted.targeted.len();
     let trace = trace.as_ref().map(TraceParent::trace);
@@ -91,10 +97,13 @@ pub async fn submit(
     Ok(api.answer(submitted))
 }
 
-/// What the submission of this name brought before: by now its target may mean something else, or nothing.
+/// What the submission of this name brought before: by now its target may mean something else, or
+/// nothing.
 pub(super) fn submitted_before(api: &Api, name: RequestId) -> Result<Option<Submitted>, HttpError> {
     Ok(match api.consensus.tables().answer_to(name)? {
-        Some((_, Ok(Reply::Opened { jid, minions }))) => Some(submitted(api.consensus.tables(), jid, minions)),
+        Some((_, Ok(Reply::Opened { jid, minions }))) => {
+            Some(submitted(api.consensus.tables(), jid, minions))
+        }
         // Anything else is settled by the truth, which is asked again.
         Some(_) | None => None,
     })
@@ -109,25 +118,38 @@ pub async fn list(
 ) -> Answered<JobPage> {
     let limit = page.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
-        let message = format!("a page of {limit} jobs: ask for 1 to {PAGE_MAX}, and for the rest with `before`");
+        let message = format!(
+            "a page of {limit} jobs: ask for 1 to {PAGE_MAX}, and for the rest with `before`"
+        );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     api.read(move |_, state| {
-        let named = page.minion.as_deref().map(|glob| named_minions(state, glob, &operator)).transpose()?;
+        let named =
+            page.minion.as_deref().map(|glob| named_minions(state, glob, &operator)).transpose()?;
         job_page(state, named.or_else(|| operator.seen(state)).as_ref(), &page, limit)
     })
     .await
 }
 
-/// Returns the ordinals of the present and former minions that fit `glob` and that `operator` may read.
-fn named_minions(state: &Tables, glob: &str, operator: &Operator) -> Result<RoaringBitmap, HttpError> {
+/// Returns the ordinals of the present and former minions that fit `glob` and that `operator` may
+/// read.
+fn named_minions(
+    state: &Tables,
+    glob: &str,
+    operator: &Operator,
+) -> Result<RoaringBitmap, HttpError> {
     let mut filter = GlobFilter::new(glob)?;
     state.ordinals_ever(|id| Ok(operator.sees(id) && filter.matches(id.as_str())?))
 }
 
-/// The newest jobs that `page` asks for and that are for any of `seen`, if that is given: as many as asked for, and no more than
-/// fit. The page says where the next one begins.
-fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: usize) -> Result<JobPage, HttpError> {
+/// The newest jobs that `page` asks for and that are for any of `seen`, if that is given: as many
+/// as asked for, and no more than fit. The page says where the next one begins.
+fn job_page(
+    state: &Tables,
+    seen: Option<&RoaringBitmap>,
+    page: &Page,
+    limit: usize,
+) -> Result<JobPage, HttpError> {
     let mut jobs = Vec::new();
     let mut bytes = 0;
     let mut before = page.before;
@@ -140,12 +162,15 @@ fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: us
         looked_at += wanted;
         for job in held.into_iter().take(wanted) {
             before = Some(job.jid);
-            // Jobs are in the order of their jids, which are minted a moment before they are opened.
+            // Jobs are in the order of their jids, which are minted a moment before they are
+            // opened.
             if page.since.is_some_and(|since| since.since(job.opened) > MINTED_BEFORE_MAX) {
                 return Ok(JobPage { jobs, next: None });
             }
             if seen.is_some_and(|seen| seen.is_disjoint(&job.job.targets))
-                || !function.as_mut().map_or(Ok(true), |filter| filter.matches(&job.job.function))?
+                || !function
+                    .as_mut()
+                    .map_or(Ok(true), |filter| filter.matches(&job.job.function))?
                 || page.user.as_ref().is_some_and(|user| *user != job.job.user)
                 || page.since.is_some_and(|since| job.opened < since)
                 || page.until.is_some_and(|until| job.opened > until)
@@ -168,7 +193,8 @@ fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: us
 /// About how long a job is in a page, in bytes.
 fn weight(job: &JobSummary) -> usize {
     let words: usize = job.arguments.iter().map(|word| word.to_string().len()).sum();
-    let named: usize = job.keywords.iter().map(|(name, value)| name.len() + value.to_string().len()).sum();
+    let named: usize =
+        job.keywords.iter().map(|(name, value)| name.len() + value.to_string().len()).sum();
     words + named + job.target.expression.len() + 256
 }
 
@@ -180,7 +206,14 @@ pub async fn show(
     Query(page): Query<ReturnPage>,
     fresh: Fresh,
 ) -> Answered<JobView> {
-    view(&api, operator, &jid, page.after.map_or(Returns::All(VIEW_BYTES_MAX), Returns::After), fresh).await
+    view(
+        &api,
+        operator,
+        &jid,
+        page.after.map_or(Returns::All(VIEW_BYTES_MAX), Returns::After),
+        fresh,
+    )
+    .await
 }
 
 /// What `operator` may read of a job.
@@ -195,7 +228,9 @@ pub(crate) async fn view(
     api.read_in_steps(move |api, state| match job_view(state, &api.presence, jid, &wanted) {
         Ok(view) => operator.part_of(view.ok_or_else(|| no_such_job(jid))?),
         Err(ViewError::Store(error)) => Err(error.into()),
-        Err(large @ ViewError::Large { .. }) => Err(HttpError::new(ApiErrorCode::Invalid, large.to_string())),
+        Err(large @ ViewError::Large { .. }) => {
+            Err(HttpError::new(ApiErrorCode::Invalid, large.to_string()))
+        }
     })
     .await
 }
@@ -211,7 +246,8 @@ pub async fn events(
     let jid: JobId = jid.parse()?;
     let place = api.stream_place(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
-    if let (Some(seen), Some(job)) = (operator.seen(api.consensus.tables()), api.consensus.tables().job(&jid)?)
+    if let (Some(seen), Some(job)) =
+        (operator.seen(api.consensus.tables()), api.consensus.tables().job(&jid)?)
         && seen.is_disjoint(&job.expected)
     {
         return Err(no_such_job(jid));
@@ -231,7 +267,8 @@ pub async fn events(
 }
 
 pub(super) fn no_such_job(jid: JobId) -> HttpError {
-    let message = format!("there is no job {jid} here: it was never opened, or its record has been purged");
+    let message =
+        format!("there is no job {jid} here: it was never opened, or its record has been purged");
     HttpError::new(ApiErrorCode::NotFound, message)
 }
 

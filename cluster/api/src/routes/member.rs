@@ -1,7 +1,7 @@
 //! Changes of the members: promote, demote, remove, drain, who leads, and the state secret.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, HttpError};
+use crate::http::{HttpError, JsonBody, Operator};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State;
@@ -34,7 +34,8 @@ pub async fn change(
     name: RequestName,
     JsonBody(request): JsonBody<MemberRequest>,
 ) -> Answered<MemberAnswer> {
-    // A client that repeats the command plans again, so the version of the master list is no part of the request.
+    // A client that repeats the command plans again, so the version of the master list is no part
+    // of the request.
     let name = name.bind(&api, &operator, "cluster.members", &(request.change, &request.master))?;
     let answer = admin(&api, &operator).change(&request, name).await?;
     if !request.dry_run {
@@ -53,8 +54,19 @@ pub async fn transfer(
 ) -> Answered<TransferAnswer> {
     let answer = admin(&api, &operator).transfer(&request).await?;
     if answer.changed {
-        api.note(&operator, "cluster.transfer-leader", &format!("{} to {}", answer.from, answer.to), None).await;
-        tracing::info!(from = answer.from, to = answer.to, operator = operator.name, "leadership went over");
+        api.note(
+            &operator,
+            "cluster.transfer-leader",
+            &format!("{} to {}", answer.from, answer.to),
+            None,
+        )
+        .await;
+        tracing::info!(
+            from = answer.from,
+            to = answer.to,
+            operator = operator.name,
+            "leadership went over"
+        );
     }
     Ok(api.answer(answer))
 }
@@ -72,9 +84,15 @@ pub async fn rotate(
 ) -> Answered<SecretsView> {
     let name = name.bind(&api, &operator, "secret.rotate", &())?;
     let before = api.consensus.tables().secrets()?;
-    let committed = api.propose(&operator, Command::Secret(SecretCommand::Want { epoch: before.epoch }), name).await?;
+    let committed = api
+        .propose(&operator, Command::Secret(SecretCommand::Want { epoch: before.epoch }), name)
+        .await?;
     committed.applied?;
-    tracing::info!(epoch = before.epoch, operator = operator.name, "the state secret is to be changed");
+    tracing::info!(
+        epoch = before.epoch,
+        operator = operator.name,
+        "the state secret is to be changed"
+    );
     let deadline = api.io.clock.monotonic() + ROTATE_WITHIN.min(api.left());
     loop {
         let now = api.consensus.tables().secrets()?;
@@ -86,7 +104,10 @@ pub async fn rotate(
 }
 
 /// `POST /v1/master/stop`: this master ends in order, as on SIGTERM.
-pub async fn stop(State(api): State<Arc<Api>>, Extension(operator): Extension<Operator>) -> Answered<()> {
+pub async fn stop(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+) -> Answered<()> {
     api.note(&operator, "master.stop", &api.credentials.name, None).await;
     tracing::info!(operator = operator.name, "this master is asked to end");
     api.leave.cancel();
@@ -94,14 +115,17 @@ pub async fn stop(State(api): State<Arc<Api>>, Extension(operator): Extension<Op
 }
 
 fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
-    let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-    let master_list = api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
+    let message =
+        "this master has not caught up with its cluster yet: try again, or ask another one";
+    let master_list =
+        api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
     let secrets = api.consensus.tables().secrets()?;
     let own = api.consensus.own_secret();
     let holds = |id| if id == api.consensus.id() { own } else { api.consensus.secret_of(id) } == Some(secrets.epoch);
     let (holders, missing): (Vec<_>, Vec<_>) =
         master_list.masters.iter().map(|master| master.id).partition(|id| holds(*id));
-    let names = |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&master_list), id)).collect();
+    let names =
+        |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&master_list), id)).collect();
 
     let accusations = sharing::accusations(&api.consensus)
         .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
@@ -109,7 +133,10 @@ fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
         .iter()
         .filter_map(|accusation| {
             let dealer = master_list.master(accusation.dealer)?.name.clone();
-            Some(WrongDealer { dealer, witness: master_name(Some(&master_list), accusation.witness) })
+            Some(WrongDealer {
+                dealer,
+                witness: master_name(Some(&master_list), accusation.witness),
+            })
         })
         .collect();
 

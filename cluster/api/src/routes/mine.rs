@@ -1,7 +1,7 @@
 //! Mine data: what minions publish for each other, as operators read it.
 
 use super::{Answered, Api};
-use crate::http::{Operator, Query, HttpError};
+use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
@@ -60,7 +60,9 @@ pub async fn list(
     let owners = owners.map_err(failure_of_selection)?;
 
     api.read(move |_, state| {
-        Ok(state.gather_mine(&owners, &wanted.function, None, MINE_BYTES_MAX).map_err(failure_of_selection)?)
+        Ok(state
+            .gather_mine(&owners, &wanted.function, None, MINE_BYTES_MAX)
+            .map_err(failure_of_selection)?)
     })
     .await
 }

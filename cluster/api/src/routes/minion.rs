@@ -1,7 +1,7 @@
 //! Minions: who is accepted, and where each one is.
 
 use super::{Answered, Api};
-use crate::http::{Operator, PathPart, HttpError};
+use crate::http::{HttpError, Operator, PathPart};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
@@ -11,8 +11,8 @@ use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::{MinionId, Ordinal};
 use std::sync::Arc;
 
-/// Jobs that are looked through for the last one of each minion, newest first: some ten milliseconds of one core, if there is a
-/// minion that none of them is for.
+/// Jobs that are looked through for the last one of each minion, newest first: some ten
+/// milliseconds of one core, if there is a minion that none of them is for.
 const JOBS_LOOKED_AT_MAX: usize = 1_000;
 
 /// `GET /v1/minions`
@@ -49,8 +49,12 @@ pub async fn show(
     api.read(move |api, state| {
         let Some(ordinal) = state.ordinal_of(&id) else {
             let message = match state.key(&id).map(|key| key.state) {
-                None | Some(KeyState::Denied | KeyState::Accepted) => format!("there is no minion {id}"),
-                Some(KeyState::Pending) => format!("the key of {id} is not accepted yet: `saltern key accept {id}`"),
+                None | Some(KeyState::Denied | KeyState::Accepted) => {
+                    format!("there is no minion {id}")
+                }
+                Some(KeyState::Pending) => {
+                    format!("the key of {id} is not accepted yet: `saltern key accept {id}`")
+                }
                 Some(KeyState::Rejected) => format!("the key of {id} is rejected"),
             };
             return Err(HttpError::new(ApiErrorCode::NotFound, message));

@@ -1,16 +1,20 @@
-//! The operators' API: what can be asked of a master, one file per noun. Paths: `table.rs`. Types: [`saltern_wire::api`].
+//! The operators' API: what can be asked of a master, one file per noun. Paths: `table.rs`. Types:
+//! [`saltern_wire::api`].
 //!
 //! ```text
 //!   request ─ http (who? how long?) ─▶ handler ─▶ Fresh (revision, consistent) ─▶ read the tables ─▶ Answer
 //!                                         └─▶ truth.propose · Jobs::submit ─▶ applied here ──────────▶ Answer
 //! ```
 //!
-//! **Invariants.** An answer's revision is never older than anything in it, so that a client that hands it back never reads
-//! back in time; a list shows exactly that revision, so that the events after it are all that it lacks. Selections (which keys) are resolved
-//! against local state into exact names before anything is proposed. A write that is retried under its request id finds the
-//! first answer; request ids are bound to the caller and the request first ([`extract::RequestName`]).
+//! **Invariants.** An answer's revision is never older than anything in it, so that a client that
+//! hands it back never reads back in time; a list shows exactly that revision, so that the events
+//! after it are all that it lacks. Selections (which keys) are resolved against local state into
+//! exact names before anything is proposed. A write that is retried under its request id finds the
+//! first answer; request ids are bound to the caller and the request first
+//! ([`extract::RequestName`]).
 //!
-//! **It refuses** to hold a list in a stream: pages are bounded, streams are counted and end with the master.
+//! **It refuses** to hold a list in a stream: pages are bounded, streams are counted and end with
+//! the master.
 
 pub mod audit;
 pub mod changes;
@@ -25,6 +29,7 @@ pub mod files;
 pub(crate) mod filter;
 mod git;
 pub mod health;
+pub mod history;
 pub mod hold;
 pub mod job;
 pub mod key;
@@ -37,14 +42,13 @@ mod openapi;
 pub mod pillar;
 pub mod region;
 pub mod snapshot;
-pub mod history;
 mod table;
 pub mod token;
 mod warnings;
 
 use crate::http::asking::{self, Asking, Patience, asking, deadline};
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
-use crate::http::{Authenticator, Operator, HttpError, authorise};
+use crate::http::{Authenticator, HttpError, Operator, authorise};
 use crate::reports::Reports;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodRouter, get};
@@ -54,8 +58,8 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::admission::semaphore::FairSemaphore;
+use saltern_consensus::handle::{Committed, Consensus, ProposeRequest};
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::handle::{Committed, ProposeRequest, Consensus};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::presence::history::History;
 use saltern_delivery::sessions::Sessions;
@@ -80,24 +84,27 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use zeroize::Zeroizing;
 
-/// Event streams at one time: each holds a place in every broadcast, and a connection. One client has as many as it leaves
-/// free.
+/// Event streams at one time: each holds a place in every broadcast, and a connection. One client
+/// has as many as it leaves free.
 const STREAMS_MAX: usize = 256;
 
-/// Readings of the tables at one time: they are the processor's work, and each holds its answer in memory.
+/// Readings of the tables at one time: they are the processor's work, and each holds its answer in
+/// memory.
 const READS_MAX: usize = 8;
 
 /// Readings of one client that wait for their turn; about as many as it may have connections.
 const READS_WAITING_MAX: usize = 1024;
 
-/// Joins at one time, of which one client has half at most: their path needs no API token, and a token that is not known here costs a
-/// question to a majority.
+/// Joins at one time, of which one client has half at most: their path needs no API token, and a
+/// token that is not known here costs a question to a majority.
 const JOINS_MAX: usize = 16;
 
-/// Backups and exports of keys at one time: each reads the whole truth, or a good part of a second of one core.
+/// Backups and exports of keys at one time: each reads the whole truth, or a good part of a second
+/// of one core.
 const BACKUPS_MAX: usize = 1;
 
-/// Requests for the status that probe the other masters at one time: probes share their connection with heartbeats.
+/// Requests for the status that probe the other masters at one time: probes share their connection
+/// with heartbeats.
 const PROBES_MAX: usize = 16;
 
 /// Everything that handlers need.
@@ -160,8 +167,8 @@ pub struct Api {
 pub type Answered<T> = Result<Json<Answer<T>>, HttpError>;
 
 impl Api {
-    /// The API of a running master. `token` is what lets callers in who are not root or this process's own user; `proxy` is
-    /// what guards its ports for minions.
+    /// The API of a running master. `token` is what lets callers in who are not root or this
+    /// process's own user; `proxy` is what guards its ports for minions.
     pub fn new(
         node: &Node,
         token: Option<Zeroizing<String>>,
@@ -215,7 +222,8 @@ impl Api {
     /// How long the client of the request that is served here still waits.
     pub(crate) fn left(&self) -> Duration {
         let deadline = asking().map(|asking| asking.deadline);
-        deadline.map_or(REQUEST_TIMEOUT, |deadline| deadline.saturating_sub(self.io.clock.monotonic()))
+        deadline
+            .map_or(REQUEST_TIMEOUT, |deadline| deadline.saturating_sub(self.io.clock.monotonic()))
     }
 
     /// Carries a command of `operator` into the log as long as that one waits.
@@ -225,7 +233,10 @@ impl Api {
         command: Command,
         name: RequestId,
     ) -> Result<Committed, HttpError> {
-        let write = ProposeRequest::control(command).with_id(name).on_behalf_of(operator.actor()).within(self.left());
+        let write = ProposeRequest::control(command)
+            .with_id(name)
+            .on_behalf_of(operator.actor())
+            .within(self.left());
         Ok(self.consensus.propose(write).await?)
     }
 
@@ -240,28 +251,32 @@ impl Api {
         // Time first: it never claims to be later than the revision beside it.
         let as_of = state.time();
         let revision = state.revision();
-        // What a majority confirmed for this very request is not old, whatever became of its leader since.
+        // What a majority confirmed for this very request is not old, whatever became of its leader
+        // since.
         let confirmed = asking.is_some_and(Asking::is_confirmed);
         let stale_ms = if confirmed { None } else { self.consensus.quorum().stale_ms };
         Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
     }
 
-    /// Reads the tables at one revision, which the answer names. Entries may have to wait meanwhile: [`Tables::at_one_revision`].
+    /// Reads the tables at one revision, which the answer names. Entries may have to wait
+    /// meanwhile: [`Tables::at_one_revision`].
     pub async fn read<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
         F: Fn(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
         let exact = self.read_in_steps(move |api, state| {
-            let (revision, (as_of, value)) = state.at_one_revision(|| (state.time(), read(api, state)));
+            let (revision, (as_of, value)) =
+                state.at_one_revision(|| (state.time(), read(api, state)));
             Ok((revision, as_of, value?))
         });
         let Json(Answer { value: (revision, as_of, value), stale_ms, master, .. }) = exact.await?;
         Ok(Json(Answer { revision, as_of, stale_ms, master, value }))
     }
 
-    /// Reads off the runtime's threads while entries are applied, so the answer's revision may be newer than parts of it. For what
-    /// takes long or does not come from the tables, and is no list that a client follows events from.
+    /// Reads off the runtime's threads while entries are applied, so the answer's revision may be
+    /// newer than parts of it. For what takes long or does not come from the tables, and is no list
+    /// that a client follows events from.
     pub(crate) async fn read_in_steps<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
@@ -278,18 +293,26 @@ impl Api {
         });
         reading.await.unwrap_or_else(|error| {
             tracing::error!(%error, "reading the tables ended early");
-            Err(HttpError::new(ApiErrorCode::Internal, "this master could not read its data: see its log"))
+            Err(HttpError::new(
+                ApiErrorCode::Internal,
+                "this master could not read its data: see its log",
+            ))
         })
     }
 
     /// The newest master list; `None` before the cluster was bootstrapped.
     pub fn master_list(&self) -> Option<MasterList> {
         let signed = self.consensus.tables().master_list()?;
-        signed.peek().inspect_err(|error| tracing::error!(%error, "the master list cannot be read")).ok()
+        signed
+            .peek()
+            .inspect_err(|error| tracing::error!(%error, "the master list cannot be read"))
+            .ok()
     }
 
     /// Waits for a turn to read the tables, as long as the client does.
-    async fn turn_to_read(&self) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, HttpError> {
+    async fn turn_to_read(
+        &self,
+    ) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, HttpError> {
         let client = asking().map_or(Client::Unknown, |asking| asking.client);
         let within = self.left();
         match tokio::time::timeout(within, self.reads.enter(client.clone())).await {
@@ -309,8 +332,9 @@ impl Api {
     pub(crate) fn stream_place(&self, client: &Client) -> Result<Reservation<Client>, HttpError> {
         self.streams.take(client.clone(), 1).ok_or_else(|| {
             self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
-            let message = "this client watches as many streams as it may, or this master serves as many as it can: \
-                           end some, or ask another master";
+            let message = "this client watches as many streams as it may, \
+                           or this master serves as many as it can: end some, \
+                           or ask another master";
             HttpError::new(ApiErrorCode::Busy, message)
         })
     }
@@ -327,17 +351,21 @@ pub struct ZmtpProxy {
 
 /// Every path, with who may ask and how long it may take. `pages` adds those of the web page.
 pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>) -> Router {
-    let patience = Patience { clock: Arc::clone(&api.io.clock), rejections: Arc::clone(api.rejections()) };
+    let patience =
+        Patience { clock: Arc::clone(&api.io.clock), rejections: Arc::clone(api.rejections()) };
     let guard = |mut handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
-        // From the inside out: the caller is known before its deadline runs, and that before its role is looked at.
+        // From the inside out: the caller is known before its deadline runs, and that before its
+        // role is looked at.
         if let Some(role) = role {
-            handler = handler.route_layer(from_fn_with_state((role, api.consensus.clone()), authorise::require));
+            handler = handler
+                .route_layer(from_fn_with_state((role, api.consensus.clone()), authorise::require));
         }
         if has_deadline {
             handler = handler.route_layer(from_fn_with_state(patience.clone(), deadline));
         }
         if role.is_some() {
-            handler = handler.route_layer(from_fn_with_state(api.authenticator.clone(), authorise::authorise));
+            handler = handler
+                .route_layer(from_fn_with_state(api.authenticator.clone(), authorise::authorise));
         }
         handler
     };
@@ -353,13 +381,16 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
         .route("/livez", get(health::livez))
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
-        .layer(from_fn_with_state(api.credentials.ca_fingerprint(), crate::http::cluster::require_own_ca))
+        .layer(from_fn_with_state(
+            api.credentials.ca_fingerprint(),
+            crate::http::cluster::require_own_ca,
+        ))
         .layer(from_fn_with_state(Arc::clone(&api), health::count))
         .with_state(api)
 }
 
-/// The name of step `step` of the write `request`: the first bears its own name, further ones derived names, the same for
-/// every retry.
+/// The name of step `step` of the write `request`: the first bears its own name, further ones
+/// derived names, the same for every retry.
 pub(crate) fn step_name(request: RequestId, step: u32) -> RequestId {
     if step == 0 {
         return request;

@@ -4,13 +4,15 @@
 //!   MoveRequest ─▶ destination (is there one, does it take minions?) ─▶ where is each? ─▶ ask the master that has it ─▶ MoveAnswer
 //! ```
 //!
-//! The minion decides: it connects to the other master first, and stays where it is if it reaches none.
-//! So the request is answered once every minion was asked, and the client polls for the result.
+//! The minion decides: it connects to the other master first, and stays where it is if it reaches
+//! none. So the request is answered once every minion was asked, and the client polls for the
+//! result.
 //!
-//! **Invariants.** Nothing is written. A minion that is not where the request says has moved, and is not asked again.
+//! **Invariants.** Nothing is written. A minion that is not where the request says has moved, and
+//! is not asked again.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, HttpError};
+use crate::http::{HttpError, JsonBody, Operator};
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
@@ -23,8 +25,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long another master may take to ask its minions: two of the longest round trips, and less than a client is silent before
-/// it asks another master.
+/// How long another master may take to ask its minions: two of the longest round trips, and less
+/// than a client is silent before it asks another master.
 const ASK_WITHIN: Duration = Duration::from_millis(1_500);
 
 /// Why no minion is moved.
@@ -34,16 +36,19 @@ enum MoveError {
     TooMany(usize),
     #[error("there is no master {wanted:?}; there are {known}")]
     NoSuchMaster { wanted: String, known: String },
-    #[error("master {0} is still joining: it takes minions once `saltern cluster status` calls it active")]
+    #[error(
+        "master {0} is still joining: it takes minions once `saltern cluster status` calls it \
+         active"
+    )]
     Joining(String),
     #[error(
-        "master {0} is draining and takes no minions: choose another one, or let it take minions again with \
-         `saltern cluster undrain {0}`"
+        "master {0} is draining and takes no minions: choose another one, \
+         or let it take minions again with `saltern cluster undrain {0}`"
     )]
     Draining(String),
     #[error(
-        "master {0} does not answer: choose another one, or leave --to away and each minion chooses; for the cause, see \
-         `saltern cluster status`"
+        "master {0} does not answer: choose another one, or leave --to away and each minion \
+         chooses; for the cause, see `saltern cluster status`"
     )]
     Down(String),
 }
@@ -65,11 +70,16 @@ impl From<MoveError> for HttpError {
 }
 
 /// The master that `wanted` names, if it takes minions.
-fn destination(master_list: &MasterList, wanted: &str, answers: impl Fn(MasterId) -> bool) -> Result<MasterId, MoveError> {
+fn destination(
+    master_list: &MasterList,
+    wanted: &str,
+    answers: impl Fn(MasterId) -> bool,
+) -> Result<MasterId, MoveError> {
     let named = master_list.masters.iter().find(|master| master.name == wanted);
     let numbered = || master_list.masters.iter().find(|master| master.id.to_string() == wanted);
     let Some(master) = named.or_else(numbered) else {
-        let known: Vec<&str> = master_list.masters.iter().map(|master| master.name.as_str()).collect();
+        let known: Vec<&str> =
+            master_list.masters.iter().map(|master| master.name.as_str()).collect();
         return Err(MoveError::NoSuchMaster { wanted: wanted.into(), known: known.join(", ") });
     };
     match master.state {
@@ -89,11 +99,16 @@ pub async fn ask(
     if request.minions.len() > MOVES_MAX {
         return Err(MoveError::TooMany(request.minions.len()).into());
     }
-    let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-    let master_list = api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
+    let message =
+        "this master has not caught up with its cluster yet: try again, or ask another one";
+    let master_list =
+        api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
     let own = api.consensus.id();
-    let silent =
-        if request.ask && request.to.is_some() { super::cluster::probe_members(&api).await.silent } else { Vec::new() };
+    let silent = if request.ask && request.to.is_some() {
+        super::cluster::probe_members(&api).await.silent
+    } else {
+        Vec::new()
+    };
     let answering = api.consensus.answering();
     let answers = |id| id == own || (answering.contains(&id) && !silent.contains(&id));
     // Who only looks wants to know how it went, also if the other master has died meanwhile.
@@ -109,10 +124,13 @@ pub async fn ask(
             Found::Moved(master) => drop(answer.moved.insert(minion.clone(), master)),
             Found::Stays(reason) => answer.stayed.push(Stayed { minion: minion.clone(), reason }),
             Found::Here(..) if !request.ask => answer.asked.push(minion.clone()),
-            Found::Here(master, ordinal) => asked.entry(master).or_default().push((ordinal, minion.clone())),
+            Found::Here(master, ordinal) => {
+                asked.entry(master).or_default().push((ordinal, minion.clone()))
+            }
         }
     }
-    let asking = asked.into_iter().map(|(master, minions)| ask_at(&api, &master_list, master, minions, to));
+    let asking =
+        asked.into_iter().map(|(master, minions)| ask_at(&api, &master_list, master, minions, to));
     for part in futures::future::join_all(asking).await {
         answer.asked.extend(part.asked);
         answer.stayed.extend(part.stayed);
@@ -122,9 +140,16 @@ pub async fn ask(
     if request.ask {
         let asked = answer.asked.len();
         let stayed = answer.stayed.len();
-        let target = format!("{asked} minions to {}", request.to.as_deref().unwrap_or("another master"));
+        let target =
+            format!("{asked} minions to {}", request.to.as_deref().unwrap_or("another master"));
         api.note(&operator, "minion.move", &target, None).await;
-        tracing::info!(asked, stayed, to = request.to, operator = operator.name, "minions are asked to move");
+        tracing::info!(
+            asked,
+            stayed,
+            to = request.to,
+            operator = operator.name,
+            "minions are asked to move"
+        );
     }
     Ok(api.answer(answer))
 }
@@ -139,7 +164,13 @@ enum Found {
     Here(MasterId, Ordinal),
 }
 
-fn look(api: &Api, master_list: &MasterList, minion: &MinionId, from: &str, to: Option<MasterId>) -> Found {
+fn look(
+    api: &Api,
+    master_list: &MasterList,
+    minion: &MinionId,
+    from: &str,
+    to: Option<MasterId>,
+) -> Found {
     let Some(ordinal) = api.consensus.tables().ordinal_of(minion) else {
         return Found::Stays("no minion of this name is accepted".into());
     };
@@ -153,9 +184,12 @@ fn look(api: &Api, master_list: &MasterList, minion: &MinionId, from: &str, to: 
             };
             if arrived { Found::Moved(name(master)) } else { Found::Here(master, ordinal) }
         }
-        (Presence::Unknown, Some(master)) => Found::Stays(format!("its master, {}, does not answer", name(master))),
+        (Presence::Unknown, Some(master)) => {
+            Found::Stays(format!("its master, {}, does not answer", name(master)))
+        }
         (Presence::Unknown, None) => Found::Stays(
-            "its location is unknown: a master does not answer, or this one has just started; ask again in a moment"
+            "its location is unknown: a master does not answer, or this one has just started; \
+             ask again in a moment"
                 .into(),
         ),
         (Presence::Connected | Presence::Disconnected, _) => match whereabouts.since {
@@ -193,7 +227,9 @@ async fn ask_at(
                 answer.asked.push(minion);
                 continue;
             }
-            Ok(Some(Dispatch::Absent) | None) => format!("it has just left {name}: look where it is, and ask again"),
+            Ok(Some(Dispatch::Absent) | None) => {
+                format!("it has just left {name}: look where it is, and ask again")
+            }
             Err(cause) => format!("its master, {name}, did not take the request: {cause}"),
         };
         answer.stayed.push(Stayed { minion, reason });
@@ -212,7 +248,8 @@ mod tests {
         let signed = state.master_list().expect("a directory");
         let mut master_list = signed.peek().expect("a directory");
         master_list.masters[1].state = MasterState::Draining;
-        let names: Vec<String> = master_list.masters.iter().map(|master| master.name.clone()).collect();
+        let names: Vec<String> =
+            master_list.masters.iter().map(|master| master.name.clone()).collect();
         let ids: Vec<MasterId> = master_list.masters.iter().map(|master| master.id).collect();
         let silent = ids[2];
         let to = |wanted: &str| destination(&master_list, wanted, |id| id != silent);
@@ -220,7 +257,11 @@ mod tests {
         assert_eq!(to(&ids[0].to_string()), Ok(ids[0]), "by its number");
         for (wanted, code, words) in [
             ("m9", ApiErrorCode::NotFound, vec!["\"m9\"".to_owned(), names.join(", ")]),
-            (&names[1], ApiErrorCode::Conflict, vec![format!("saltern cluster undrain {}", names[1])]),
+            (
+                &names[1],
+                ApiErrorCode::Conflict,
+                vec![format!("saltern cluster undrain {}", names[1])],
+            ),
             (&names[2], ApiErrorCode::Conflict, vec![names[2].clone(), "leave --to away".into()]),
         ] {
             let error = to(wanted).expect_err(wanted);

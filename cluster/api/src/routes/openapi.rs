@@ -1,10 +1,10 @@
-//! The API described for programs, as OpenAPI 3.1. Parameters, bodies and answers come from the signatures of the handlers, and
-//! their words from the documentation of the types.
+//! The API described for programs, as OpenAPI 3.1. Parameters, bodies and answers come from the
+//! signatures of the handlers, and their words from the documentation of the types.
 
 use super::Api;
 use super::extract::{Fresh, FreshnessQuery, RequestName};
 use super::files::MayPush;
-use crate::http::{JsonBody, PathPart, Query, HttpError};
+use crate::http::{HttpError, JsonBody, PathPart, Query};
 use axum::extract::State;
 use axum::handler::Handler;
 use axum::http::HeaderMap;
@@ -12,7 +12,7 @@ use axum::response::Response;
 use axum::routing::MethodRouter;
 use axum::{Extension, Json};
 use saltern_wire::access::Role;
-use saltern_wire::api::{DEADLINE_HEADER, ApiErrorBody, REQUEST_HEADER};
+use saltern_wire::api::{ApiErrorBody, DEADLINE_HEADER, REQUEST_HEADER};
 use saltern_wire::{JobId, RequestId, Value};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
@@ -20,11 +20,16 @@ use serde_json::json;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-const ABOUT: &str = "The operators' API of a Saltern master, the same at each of them. Every answer says how far the answering \
-    master had applied the log (`revision`); a client that hands it back as a parameter never reads back in time. Writes are named by \
-    `saltern-request`: repeated under the same name they find the first answer. Over HTTPS a bearer token says who asks; on the unix \
-    socket the kernel does, unless a token is sent. A request with the header `saltern-ca` is refused unless that lists the \
-    fingerprint of this cluster's CA. `x-saltern-role` is the least role that an operation needs.";
+const ABOUT: &str = "The operators' API of a Saltern master, the same at each of them. \
+                     Every answer says how far the answering master had applied the log \
+                     (`revision`); a client that hands it back as a parameter never reads back in \
+                     time. Writes are named by `saltern-request`: \
+                     repeated under the same name they find the first answer. \
+                     Over HTTPS a bearer token says who asks; \
+                     on the unix socket the kernel does, unless a token is sent. \
+                     A request with the header `saltern-ca` is refused unless that lists the \
+                     fingerprint of this cluster's CA. \
+                     `x-saltern-role` is the least role that an operation needs.";
 
 /// One method of one path.
 pub(super) struct Route {
@@ -73,29 +78,43 @@ impl Route {
     }
 
     fn operation(&self, schemas: &mut SchemaGenerator) -> Value {
-        let words = self.path.trim_start_matches("/v1").replace(['{', '}'], "").replace(['/', '-', '.'], "_");
-        let refused = json!({ "description": "Refused", "content": json_of::<ApiErrorBody>(schemas) });
+        let words = self
+            .path
+            .trim_start_matches("/v1")
+            .replace(['{', '}'], "")
+            .replace(['/', '-', '.'], "_");
+        let refused =
+            json!({ "description": "Refused", "content": json_of::<ApiErrorBody>(schemas) });
         let fields = json!({
             "operationId": format!("{}{words}", self.method),
             "summary": self.summary,
             "responses": { "200": { "description": self.summary }, "default": refused },
         });
         let mut operation = Operation { schemas, fields, parameters: Vec::new() };
-        for name in self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')) {
+        for name in
+            self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
+        {
             let schema = if name == "jid" {
                 operation.schemas.subschema_for::<JobId>()
             } else {
                 operation.schemas.subschema_for::<String>()
             };
-            operation.parameters.push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
+            operation
+                .parameters
+                .push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
         }
         match self.role {
             Some(role) => operation.fields["x-saltern-role"] = json!(role),
             None => operation.fields["security"] = json!([]),
         }
         match self.stream {
-            Some(media_type) => operation.fields["responses"]["200"]["content"] = json!({ media_type: {} }),
-            None => operation.header::<NonZeroU32>(DEADLINE_HEADER, "How long the client waits, in milliseconds"),
+            Some(media_type) => {
+                operation.fields["responses"]["200"]["content"] = json!({ media_type: {} })
+            }
+            None => operation.header::<NonZeroU32>(
+                DEADLINE_HEADER,
+                "How long the client waits, in milliseconds",
+            ),
         }
         if let Some((name, description)) = self.header {
             operation.header::<String>(name, description);
@@ -108,8 +127,8 @@ impl Route {
 
 /// The document that describes `routes`.
 pub(super) fn document(routes: &[Route]) -> Value {
-    let settings =
-        SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = "/components/schemas".into());
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut schemas = settings.into_generator();
     let mut paths = json!({});
     for route in routes {
@@ -138,7 +157,9 @@ pub(super) struct Operation<'a> {
 impl Operation<'_> {
     fn header<T: JsonSchema>(&mut self, name: &str, description: &str) {
         let schema = self.schemas.subschema_for::<T>();
-        self.parameters.push(json!({ "name": name, "in": "header", "description": description, "schema": schema }));
+        self.parameters.push(
+            json!({ "name": name, "in": "header", "description": description, "schema": schema }),
+        );
     }
 }
 
@@ -160,7 +181,8 @@ impl Describe for Response {}
 impl Describe for axum::body::Body {
     fn describe(operation: &mut Operation<'_>) {
         let schema = json!({ "type": "string", "format": "binary" });
-        operation.fields["requestBody"] = json!({ "content": { "application/octet-stream": { "schema": schema } } });
+        operation.fields["requestBody"] =
+            json!({ "content": { "application/octet-stream": { "schema": schema } } });
     }
 }
 
@@ -170,7 +192,8 @@ impl Describe for RequestName {
     fn describe(operation: &mut Operation<'_>) {
         operation.header::<RequestId>(
             REQUEST_HEADER,
-            "Names the write: the same caller's retry finds the first answer, and a different request is refused",
+            "Names the write: the same caller's retry finds the first answer, \
+             and a different request is refused",
         );
     }
 }
@@ -185,15 +208,20 @@ impl<T: JsonSchema> Describe for Query<T> {
     fn describe(operation: &mut Operation<'_>) {
         let query = T::json_schema(operation.schemas).to_value();
         for (name, schema) in query["properties"].as_object().into_iter().flatten() {
-            let required = query["required"].as_array().is_some_and(|names| names.iter().any(|one| one == name));
-            operation.parameters.push(json!({ "name": name, "in": "query", "required": required, "schema": schema }));
+            let required = query["required"]
+                .as_array()
+                .is_some_and(|names| names.iter().any(|one| one == name));
+            operation.parameters.push(
+                json!({ "name": name, "in": "query", "required": required, "schema": schema }),
+            );
         }
     }
 }
 
 impl<T: JsonSchema> Describe for JsonBody<T> {
     fn describe(operation: &mut Operation<'_>) {
-        operation.fields["requestBody"] = json!({ "required": true, "content": json_of::<T>(operation.schemas) });
+        operation.fields["requestBody"] =
+            json!({ "required": true, "content": json_of::<T>(operation.schemas) });
     }
 }
 

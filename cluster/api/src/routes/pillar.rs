@@ -1,7 +1,8 @@
-//! Pillar, labels and secrets. All of it is for admins, and no route gives out the value of a secret.
+//! Pillar, labels and secrets. All of it is for admins, and no route gives out the value of a
+//! secret.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, Query, HttpError};
+use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use crate::routes::extract::{FRESH_TIMEOUT, Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State;
@@ -12,8 +13,8 @@ use saltern_wire::MinionId;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::Environment;
 use saltern_wire::pillar::{
-    LabelChange, Labels, PillarReport, PillarView, Readers, SecretName, SecretRecord, SetSecret, check_labels,
-    check_secret, check_word,
+    LabelChange, Labels, PillarReport, PillarView, Readers, SecretName, SecretRecord, SetSecret,
+    check_labels, check_secret, check_word,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -63,7 +64,10 @@ pub async fn label(
 
 /// `GET /v1/secrets`
 pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<SecretRecord>> {
-    api.read(|_, tables| Ok(tables.sealed_secrets()?.into_iter().map(|secret| secret.record).collect())).await
+    api.read(|_, tables| {
+        Ok(tables.sealed_secrets()?.into_iter().map(|secret| secret.record).collect())
+    })
+    .await
 }
 
 /// `POST /v1/secrets`
@@ -75,8 +79,10 @@ pub async fn set_secret(
 ) -> Answered<SecretRecord> {
     check_word("name of a secret", &name).map_err(invalid)?;
     readers.iter().try_for_each(Readers::check).map_err(invalid)?;
-    // A digest of the value would let a reader of the log test guesses. A retry's value is compared below instead.
-    let request = request.bind(&api, &operator, "secret.set", &(&name, value.is_some(), &readers))?;
+    // A digest of the value would let a reader of the log test guesses. A retry's value is compared
+    // below instead.
+    let request =
+        request.bind(&api, &operator, "secret.set", &(&name, value.is_some(), &readers))?;
     let sealed = match &value {
         Some(value) => Some(seal(&api, value).await?),
         None => None,
@@ -85,17 +91,24 @@ pub async fn set_secret(
     let committed = api.propose(&operator, Command::Pillar(command), request).await?;
     committed.applied?;
 
-    let gone =
-        || HttpError::new(ApiErrorCode::Conflict, format!("the secret {name} has been deleted since: set it again"));
+    let gone = || {
+        HttpError::new(
+            ApiErrorCode::Conflict,
+            format!("the secret {name} has been deleted since: set it again"),
+        )
+    };
     let held = api.consensus.tables().sealed_secret(&name)?.ok_or_else(gone)?;
     if let Some(value) = &value
         && held.record.set != committed.time
     {
-        let opened = DataKeys::of(api.consensus.tables(), &api.credentials.ring).and_then(|keys| keys.open(&held));
-        if *opened.map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))? != *value {
+        let opened = DataKeys::of(api.consensus.tables(), &api.credentials.ring)
+            .and_then(|keys| keys.open(&held));
+        if *opened.map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))? != *value
+        {
             let message = format!(
-                "the secret {name} has another value: this request id was already used for a different value, or the secret was \
-                 set again since. To set this value, use a new id"
+                "the secret {name} has another value: this request id was already used for a \
+                 different value, or the secret was set again since. \
+                 To set this value, use a new id"
             );
             return Err(HttpError::new(ApiErrorCode::Conflict, message));
         }
@@ -123,7 +136,10 @@ async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     // A master that was just removed still knows the state secret in force.
     let state_secret = api.consensus.tables().secrets()?;
     if state_secret.wanted > state_secret.epoch {
-        return Err(HttpError::new(ApiErrorCode::Busy, "the state secret is being changed: try again"));
+        return Err(HttpError::new(
+            ApiErrorCode::Busy,
+            "the state secret is being changed: try again",
+        ));
     }
     let keys = DataKeys::of(api.consensus.tables(), &api.credentials.ring)
         .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;

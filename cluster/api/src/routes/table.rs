@@ -2,8 +2,8 @@
 
 use super::openapi::Route;
 use super::{
-    audit, changes, cluster, config, drill, drills, enrolment, event, files, hold, job, key, member, mine, minion,
-    moves, pillar, region, snapshot, history, token,
+    audit, changes, cluster, config, drill, drills, enrolment, event, files, history, hold, job,
+    key, member, mine, minion, moves, pillar, region, snapshot, token,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -11,7 +11,8 @@ use saltern_wire::access::Role::{Operator, Viewer};
 use saltern_wire::trace::TRACE_HEADER;
 use std::sync::LazyLock;
 
-/// A route is for admins unless its row says otherwise. Which jobs an operator may start, the truth decides job by job.
+/// A route is for admins unless its row says otherwise. Which jobs an operator may start, the truth
+/// decides job by job.
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/openapi.json", openapi, "This document").open(),
@@ -21,47 +22,116 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/keys/accept", key::accept, "Accept keys"),
         Route::post("/v1/keys/reject", key::reject, "Reject keys"),
         Route::post("/v1/keys/delete", key::delete, "Delete keys"),
-        Route::get("/v1/enrolments", enrolment::list, "Enrolment tokens and values of autosign_grains"),
-        Route::post("/v1/enrolments", enrolment::allow, "Let secrets accept the keys of new minions"),
-        Route::delete("/v1/enrolments/{id}", enrolment::revoke, "End an enrolment token or a grain's value"),
+        Route::get(
+            "/v1/enrolments",
+            enrolment::list,
+            "Enrolment tokens and values of autosign_grains",
+        ),
+        Route::post(
+            "/v1/enrolments",
+            enrolment::allow,
+            "Let secrets accept the keys of new minions",
+        ),
+        Route::delete(
+            "/v1/enrolments/{id}",
+            enrolment::revoke,
+            "End an enrolment token or a grain's value",
+        ),
         Route::get("/v1/jobs", job::list, "Jobs, newest first").role(Viewer),
-        Route::post("/v1/jobs", job::submit, "Start a job").role(Operator).header(TRACE_HEADER, "W3C trace context"),
+        Route::post("/v1/jobs", job::submit, "Start a job")
+            .role(Operator)
+            .header(TRACE_HEADER, "W3C trace context"),
         Route::get("/v1/jobs/{jid}", job::show, "One job, whole").role(Viewer),
         Route::get("/v1/jobs/{jid}/events", job::events, "A job's answers as they come")
             .role(Viewer)
             .streams("text/event-stream"),
-        Route::get("/v1/jobs/{jid}/history", history::tell, "One minion's part of a job, step by step").role(Viewer),
+        Route::get(
+            "/v1/jobs/{jid}/history",
+            history::tell,
+            "One minion's part of a job, step by step",
+        )
+        .role(Viewer),
         Route::post("/v1/jobs/{jid}/pause", hold::pause, "Pause a batched job").role(Operator),
         Route::post("/v1/jobs/{jid}/resume", hold::resume, "Resume a batched job").role(Operator),
         Route::post("/v1/jobs/{jid}/kill", hold::kill, "End a job").role(Operator),
-        Route::get("/v1/jobs/{jid}/changes", changes::show, "A plan or a state run, by distinct change").role(Viewer),
-        Route::get("/v1/drift", changes::drift, "What has drifted on each minion, by its newest plan").role(Viewer),
+        Route::get(
+            "/v1/jobs/{jid}/changes",
+            changes::show,
+            "A plan or a state run, by distinct change",
+        )
+        .role(Viewer),
+        Route::get(
+            "/v1/drift",
+            changes::drift,
+            "What has drifted on each minion, by its newest plan",
+        )
+        .role(Viewer),
         Route::get("/v1/mine", mine::list, "What minions publish for each other").role(Viewer),
-        Route::get("/v1/minions", minion::list, "Accepted minions, and where they are").role(Viewer),
+        Route::get("/v1/minions", minion::list, "Accepted minions, and where they are")
+            .role(Viewer),
         Route::get("/v1/minions/{id}", minion::show, "One minion with its grains").role(Viewer),
         Route::post("/v1/minions/{id}/labels", pillar::label, "Set and remove labels of a minion"),
-        Route::get("/v1/minions/{id}/pillar", pillar::show, "A minion's pillar, with secrets masked"),
+        Route::get(
+            "/v1/minions/{id}/pillar",
+            pillar::show,
+            "A minion's pillar, with secrets masked",
+        ),
         Route::get("/v1/pillar", pillar::report, "What is wrong with pillar and secrets"),
         Route::get("/v1/secrets", pillar::secrets, "Secrets, without their values"),
         Route::post("/v1/secrets", pillar::set_secret, "Set a secret, or who is given it"),
         Route::post("/v1/secrets/delete", pillar::delete_secret, "Forget a secret"),
-        Route::get("/v1/files/environments", files::environments, "Environments of files and pillar").role(Viewer),
-        Route::get("/v1/files/log", files::log, "The usable revisions of an environment").role(Viewer),
+        Route::get(
+            "/v1/files/environments",
+            files::environments,
+            "Environments of files and pillar",
+        )
+        .role(Viewer),
+        Route::get("/v1/files/log", files::log, "The usable revisions of an environment")
+            .role(Viewer),
         Route::get("/v1/files/list", files::list, "The files of a revision").role(Viewer),
-        Route::get("/v1/files/content", files::content, "One file").role(Viewer).streams("application/octet-stream"),
-        Route::get("/v1/files/diff", files::diff, "What changed between two revisions").role(Viewer),
-        Route::post("/v1/files/offer", files::offer, "Which objects the push of a directory has to bring").role(Operator),
-        Route::post("/v1/files/push", files::push, "Push a directory").role(Operator).streams("application/json"),
-        Route::post("/v1/files/remove", files::remove, "Remove an environment, or sources of it").role(Operator),
-        Route::post("/v1/files/update", files::update, "Read directories and remotes now, and list what went wrong")
+        Route::get("/v1/files/content", files::content, "One file")
+            .role(Viewer)
+            .streams("application/octet-stream"),
+        Route::get("/v1/files/diff", files::diff, "What changed between two revisions")
+            .role(Viewer),
+        Route::post(
+            "/v1/files/offer",
+            files::offer,
+            "Which objects the push of a directory has to bring",
+        )
+        .role(Operator),
+        Route::post("/v1/files/push", files::push, "Push a directory")
             .role(Operator)
             .streams("application/json"),
+        Route::post("/v1/files/remove", files::remove, "Remove an environment, or sources of it")
+            .role(Operator),
+        Route::post(
+            "/v1/files/update",
+            files::update,
+            "Read directories and remotes now, and list what went wrong",
+        )
+        .role(Operator)
+        .streams("application/json"),
         Route::post("/v1/moves", moves::ask, "Have minions work through another master"),
-        Route::get("/v1/cluster/status", cluster::status, "The cluster as this master sees it").role(Viewer),
-        Route::get("/v1/cluster/forecast", region::foretell, "What the loss of some masters would mean").role(Viewer),
-        Route::get("/v1/cluster/secrets", member::secrets, "Which state secret is in force, and who holds it")
+        Route::get("/v1/cluster/status", cluster::status, "The cluster as this master sees it")
             .role(Viewer),
-        Route::post("/v1/cluster/join-token", cluster::join_token, "Make a join token for new masters"),
+        Route::get(
+            "/v1/cluster/forecast",
+            region::foretell,
+            "What the loss of some masters would mean",
+        )
+        .role(Viewer),
+        Route::get(
+            "/v1/cluster/secrets",
+            member::secrets,
+            "Which state secret is in force, and who holds it",
+        )
+        .role(Viewer),
+        Route::post(
+            "/v1/cluster/join-token",
+            cluster::join_token,
+            "Make a join token for new masters",
+        ),
         Route::post(
             "/v1/cluster/join",
             cluster::join,
@@ -80,16 +150,21 @@ pub(super) fn routes() -> Vec<Route> {
         Route::put("/v1/config/{name}", config::set, "Change a setting on every master"),
         Route::get("/v1/drill", drill::show, "What this master says of drills").role(Viewer),
         Route::post("/v1/drill", drill::ask, "Take part in a drill"),
-        Route::get("/v1/drills", drills::list, "Reports of drills that this master holds").role(Viewer),
+        Route::get("/v1/drills", drills::list, "Reports of drills that this master holds")
+            .role(Viewer),
         Route::get("/v1/drills/{name}", drills::show, "One report of a drill").role(Viewer),
         Route::post("/v1/drills/{name}", drills::keep, "Leave the report of a drill here"),
         Route::get("/v1/tokens", token::list, "Tokens, without their secrets"),
         Route::post("/v1/tokens", token::create, "Make a token"),
         Route::delete("/v1/tokens/{id}", token::revoke, "End a token at once, by its id or name"),
-        Route::get("/v1/events", event::events, "Everything that happens, in one order at every master")
-            .role(Viewer)
-            .streams("text/event-stream")
-            .header("last-event-id", "The id of the last event that the client has"),
+        Route::get(
+            "/v1/events",
+            event::events,
+            "Everything that happens, in one order at every master",
+        )
+        .role(Viewer)
+        .streams("text/event-stream")
+        .header("last-event-id", "The id of the last event that the client has"),
         Route::get("/v1/snapshot", snapshot::save, "An archive of everything the cluster knows")
             .streams("application/octet-stream"),
     ]
@@ -110,12 +185,25 @@ mod tests {
     async fn an_operation_is_described_as_its_handler_is_written() {
         let Json(document) = openapi().await;
         let names = |operation: &Value| {
-            Value::from_iter(operation["parameters"].as_array().expect("a list").iter().map(|one| one["name"].clone()))
+            Value::from_iter(
+                operation["parameters"]
+                    .as_array()
+                    .expect("a list")
+                    .iter()
+                    .map(|one| one["name"].clone()),
+            )
         };
         let history = &document["paths"]["/v1/jobs/{jid}/history"]["get"];
-        assert_eq!(names(history), json!(["jid", "saltern-deadline-ms", "minion", "revision", "consistent"]));
-        assert_eq!((&history["operationId"], &history["x-saltern-role"]), (&json!("get_jobs_jid_history"), &json!("viewer")));
-        let body = &document["paths"]["/v1/jobs"]["post"]["requestBody"]["content"]["application/json"];
+        assert_eq!(
+            names(history),
+            json!(["jid", "saltern-deadline-ms", "minion", "revision", "consistent"])
+        );
+        assert_eq!(
+            (&history["operationId"], &history["x-saltern-role"]),
+            (&json!("get_jobs_jid_history"), &json!("viewer"))
+        );
+        let body =
+            &document["paths"]["/v1/jobs"]["post"]["requestBody"]["content"]["application/json"];
         assert_eq!(body["schema"]["$ref"], "#/components/schemas/Submit");
     }
 
@@ -130,7 +218,8 @@ mod tests {
 
     #[test]
     fn only_the_description_and_joining_need_no_token() {
-        let open: BTreeSet<_> = routes().iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
+        let open: BTreeSet<_> =
+            routes().iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
         assert_eq!(open, ["/v1/cluster/join", "/v1/openapi.json"].into());
     }
 }

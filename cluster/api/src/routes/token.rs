@@ -1,7 +1,7 @@
 //! Tokens: who asks, and make, list and revoke them.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, HttpError};
+use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State;
@@ -37,8 +37,14 @@ pub async fn create(
     name: RequestName,
     JsonBody(request): JsonBody<TokenRequest>,
 ) -> Answered<NewToken> {
-    // A client that repeats the command draws another token. It is told below that the first one is lost.
-    let name = name.bind(&api, &operator, "token.create", &TokenRequest { client_token: None, ..request.clone() })?;
+    // A client that repeats the command draws another token. It is told below that the first one is
+    // lost.
+    let name = name.bind(
+        &api,
+        &operator,
+        "token.create",
+        &TokenRequest { client_token: None, ..request.clone() },
+    )?;
     let grant = request.grant();
     let drawn = match &request.client_token {
         Some(_) => None,
@@ -47,14 +53,23 @@ pub async fn create(
     let (id, public_key) = match (&request.client_token, &drawn) {
         (Some(brought), _) => (brought.id, brought.public_key),
         (None, Some(drawn)) => (drawn.id, drawn.public_key()),
-        (None, None) => return Err(HttpError::new(ApiErrorCode::Internal, "no token was drawn: ask again")),
+        (None, None) => {
+            return Err(HttpError::new(ApiErrorCode::Internal, "no token was drawn: ask again"));
+        }
     };
-    let command = AccessCommand::Create { id, public_key, name: request.name.clone(), grant, ttl_ms: request.ttl_ms };
+    let command = AccessCommand::Create {
+        id,
+        public_key,
+        name: request.name.clone(),
+        grant,
+        ttl_ms: request.ttl_ms,
+    };
     api.propose(&operator, Command::Access(command), name).await?.applied?;
     let Some(held) = api.consensus.tables().token(id) else {
         // This request already made a token, but the client missed the answer: the secret is lost.
         let message = format!(
-            "this request made the token {:?} before, and its secret is lost: revoke that one, and ask under a new request id",
+            "this request made the token {:?} before, and its secret is lost: revoke that one, \
+             and ask under a new request id",
             request.name
         );
         return Err(HttpError::new(ApiErrorCode::Conflict, message));
@@ -72,7 +87,9 @@ pub async fn revoke(
 ) -> Answered<TokenRecord> {
     let name = name.bind(&api, &operator, "token.revoke", &which)?;
     let record = find(api.consensus.tables(), &which)?;
-    api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name).await?.applied?;
+    api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name)
+        .await?
+        .applied?;
     tracing::info!(token = %record.id, name = record.name, operator = operator.name, "revoked an API token");
     Ok(api.answer(record))
 }
@@ -80,10 +97,12 @@ pub async fn revoke(
 /// The token that is meant by its id or its name.
 fn find(state: &Tables, which: &str) -> Result<TokenRecord, HttpError> {
     let id = which.parse::<TokenId>().ok();
-    let found = state.tokens().into_iter().find(|record| Some(record.id) == id || record.name == which);
+    let found =
+        state.tokens().into_iter().find(|record| Some(record.id) == id || record.name == which);
     found.ok_or_else(|| {
         let which: String = which.chars().take(80).collect();
-        let message = format!("there is no token {which:?}: `saltern token list` shows those there are");
+        let message =
+            format!("there is no token {which:?}: `saltern token list` shows those there are");
         HttpError::new(ApiErrorCode::NotFound, message)
     })
 }

@@ -7,8 +7,8 @@ use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Collects the warnings. `configured` has the cluster settings in the configuration of each master that answered, and
-/// `reachable` the masters that answer.
+/// Collects the warnings. `configured` has the cluster settings in the configuration of each master
+/// that answered, and `reachable` the masters that answer.
 pub(super) fn collect(
     api: &Api,
     master_list: &MasterList,
@@ -44,9 +44,11 @@ pub(super) fn collect(
         warnings.push(ClusterWarning {
             check: "settings".into(),
             subject: "cluster".into(),
-            text: "auto_accept is on: every host that can reach a master becomes a minion and receives its pillar"
+            text: "auto_accept is on: every host that can reach a master becomes a minion and \
+                   receives its pillar"
                 .into(),
-            remedy: "unless this is a test cluster, run `saltern config set auto_accept false`".into(),
+            remedy: "unless this is a test cluster, run `saltern config set auto_accept false`"
+                .into(),
             is_error: false,
         });
     }

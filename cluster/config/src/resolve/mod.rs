@@ -117,7 +117,11 @@ fn advertised_host(
 }
 
 /// Returns the address at which other masters reach this one.
-fn mesh_address(keys: &MasterKeys, advertise: &str, mesh_port: u16) -> Result<Address, ConfigError> {
+fn mesh_address(
+    keys: &MasterKeys,
+    advertise: &str,
+    mesh_port: u16,
+) -> Result<Address, ConfigError> {
     let Some(HostAndPort((host, port))) = &keys.mesh_advertise else {
         return Ok(Address::new(advertise.to_owned(), mesh_port));
     };

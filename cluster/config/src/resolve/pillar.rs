@@ -43,8 +43,12 @@ pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
 fn worker(keys: &MasterKeys) -> WorkerConfig {
     let usual = WorkerConfig::default();
     WorkerConfig {
-        memory_mib: keys.pillar_memory_mib.map_or(usual.memory_mib, |mib| u64::from(mib.get()).max(MEMORY_MIB_MIN)),
-        timeout_seconds: keys.pillar_timeout_seconds.map_or(usual.timeout_seconds, |seconds| seconds.get().into()),
+        memory_mib: keys
+            .pillar_memory_mib
+            .map_or(usual.memory_mib, |mib| u64::from(mib.get()).max(MEMORY_MIB_MIN)),
+        timeout_seconds: keys
+            .pillar_timeout_seconds
+            .map_or(usual.timeout_seconds, |seconds| seconds.get().into()),
         ..usual
     }
 }
@@ -61,7 +65,9 @@ fn bridge(keys: &MasterKeys) -> BridgeConfig {
         tops: keys.master_tops.clone().unwrap_or_default(),
         options,
         python: keys.salt_python.clone(),
-        timeout_seconds: keys.salt_bridge_timeout_seconds.map_or(defaults.timeout_seconds, u64::from),
+        timeout_seconds: keys
+            .salt_bridge_timeout_seconds
+            .map_or(defaults.timeout_seconds, u64::from),
         memory_mib: keys.salt_bridge_memory_mib.map_or(defaults.memory_mib, u64::from),
     }
 }

@@ -20,7 +20,8 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         saltenv_blacklist: keys.gitfs_saltenv_blacklist,
         ..RemoteOptions::default()
     };
-    let files = keys.gitfs_remotes.into_iter().flatten().map(|entry| entry.for_files(defaults.clone()));
+    let files =
+        keys.gitfs_remotes.into_iter().flatten().map(|entry| entry.for_files(defaults.clone()));
     let pillar = keys.git_pillar.into_iter().flatten().map(RemoteEntry::for_pillar);
     let config = SourcesConfig {
         fileserver_backend: keys.fileserver_backend.unwrap_or_default(),
@@ -29,11 +30,15 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         file_ignore_glob: keys.file_ignore_glob.unwrap_or_default(),
         file_link_targets: keys.file_link_targets.unwrap_or_default(),
         pillar_link_targets: keys.pillar_link_targets.unwrap_or_default(),
-        repository_bytes_max: keys.repository_mib.map_or(REPOSITORY_BYTES_MAX, |mib| u64::from(mib.get()) << 20),
+        repository_bytes_max: keys
+            .repository_mib
+            .map_or(REPOSITORY_BYTES_MAX, |mib| u64::from(mib.get()) << 20),
         sls_check_ignore: keys.sls_check_ignore.unwrap_or_default(),
         gitfs_remotes: files.collect::<Result<_, _>>()?,
         git_pillar: pillar.collect::<Result<_, _>>()?,
-        update_interval: Duration::from_secs(keys.gitfs_update_interval.unwrap_or(UPDATE_INTERVAL_SECONDS)),
+        update_interval: Duration::from_secs(
+            keys.gitfs_update_interval.unwrap_or(UPDATE_INTERVAL_SECONDS),
+        ),
     };
     config.check()?;
     Ok(config)

@@ -61,22 +61,33 @@ impl SourcesConfig {
             (Backend::Gitfs, "gitfs", "gitfs_remotes", self.gitfs_remotes.is_empty()),
         ];
         for (backend, name, key, is_unused) in backends {
-            if !is_unused && !self.fileserver_backend.is_empty() && !self.fileserver_backend.contains(&backend) {
+            if !is_unused
+                && !self.fileserver_backend.is_empty()
+                && !self.fileserver_backend.contains(&backend)
+            {
                 return Err(format!("{key} has no effect: add `{name}` to fileserver_backend"));
             }
         }
         let mut dirs = self.file_roots.values().chain(self.pillar_roots.values()).flatten();
-        if let Some(dir) = dirs.find(|dir| dir.is_relative() || dir.to_string_lossy().contains('*')) {
-            return Err(format!("{} cannot be watched: name a directory by its absolute path", dir.display()));
+        if let Some(dir) = dirs.find(|dir| dir.is_relative() || dir.to_string_lossy().contains('*'))
+        {
+            return Err(format!(
+                "{} cannot be watched: name a directory by its absolute path",
+                dir.display()
+            ));
         }
         for tree in TreeKind::ALL {
             let Links { roots, targets, option } = self.links(tree);
             if let Some(target) = targets.iter().find(|target| target.is_relative()) {
-                return Err(format!("{option} has the relative path {}: make it absolute", target.display()));
+                return Err(format!(
+                    "{option} has the relative path {}: make it absolute",
+                    target.display()
+                ));
             }
             if roots.is_empty() && !targets.is_empty() {
                 return Err(format!(
-                    "{option} has no effect, because this master watches no directory of {tree}: remove it"
+                    "{option} has no effect, because this master watches no directory of {tree}: \
+                     remove it"
                 ));
             }
         }
@@ -100,7 +111,11 @@ impl SourcesConfig {
             TreeKind::Files => (&self.file_link_targets, "file_link_targets"),
             TreeKind::Pillar => (&self.pillar_link_targets, "pillar_link_targets"),
         };
-        Links { roots: self.roots(tree).values().flatten().cloned().collect(), targets: targets.clone(), option }
+        Links {
+            roots: self.roots(tree).values().flatten().cloned().collect(),
+            targets: targets.clone(),
+            option,
+        }
     }
 
     /// Returns the git remotes of `tree`.
@@ -111,9 +126,11 @@ impl SourcesConfig {
         }
     }
 
-    /// The place in the overlay of source number `index` of its kind. What people push goes before what masters follow.
+    /// The place in the overlay of source number `index` of its kind. What people push goes before
+    /// what masters follow.
     pub fn rank(&self, tree: TreeKind, kind: SourceKind, index: usize) -> u32 {
-        let remotes_first = tree == TreeKind::Files && self.fileserver_backend.first() == Some(&Backend::Gitfs);
+        let remotes_first =
+            tree == TreeKind::Files && self.fileserver_backend.first() == Some(&Backend::Gitfs);
         let group = match kind {
             SourceKind::Directory => 0,
             SourceKind::Push => 1,

@@ -59,7 +59,8 @@ pub struct RemoteOptions {
     pub ca_file: Option<PathBuf>,
     /// The secret that holds the private key for SSH.
     pub privkey_secret: Option<String>,
-    /// The server's public keys, as lines of `ssh-keyscan`, beside those in /etc/ssh/ssh_known_hosts.
+    /// The server's public keys, as lines of `ssh-keyscan`, beside those in
+    /// /etc/ssh/ssh_known_hosts.
     pub known_hosts: Option<String>,
 }
 
@@ -94,15 +95,22 @@ impl TryFrom<Value> for RemoteEntry {
             return Ok(Self { head: head.into(), options: RemoteOptions::default() });
         }
         let only = value.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next());
-        let (head, options) = only.ok_or("a remote is a URL, or a URL with a colon and a list of options")?;
+        let (head, options) =
+            only.ok_or("a remote is a URL, or a URL with a colon and a list of options")?;
         let options = merge_lists(options);
-        if let Some(key) = ["password", "privkey"].into_iter().find(|key| options.get(key).is_some()) {
+        if let Some(key) =
+            ["password", "privkey"].into_iter().find(|key| options.get(key).is_some())
+        {
             return Err(format!(
-                "any master may need `{key}`: store it with `saltern secret set NAME`, and write `{key}_secret: NAME`"
+                "any master may need `{key}`: store it with `saltern secret set NAME`, \
+                 and write `{key}_secret: NAME`"
             ));
         }
         let options = serde_json::from_value(options);
-        Ok(Self { head: head.clone(), options: options.map_err(|error| error.to_string().replace("field", "option"))? })
+        Ok(Self {
+            head: head.clone(),
+            options: options.map_err(|error| error.to_string().replace("field", "option"))?,
+        })
     }
 }
 
@@ -135,11 +143,20 @@ impl RemoteEntry {
 
     /// As an item of `git_pillar`: `BRANCH URL`, where the branch `__env__` stands for all.
     pub fn for_pillar(self) -> Result<Remote, String> {
-        let (branch, url) = self.head.split_once(' ').ok_or("an item of git_pillar has no branch: write BRANCH URL")?;
+        let (branch, url) = self
+            .head
+            .split_once(' ')
+            .ok_or("an item of git_pillar has no branch: write BRANCH URL")?;
         let mut options = self.options;
         if branch != "__env__" {
-            let is_base = options.base.as_ref().map_or(matches!(branch, "master" | "main"), |base| base == branch);
-            let named = || Environment::new(if is_base { "base" } else { branch }).map_err(|error| error.to_string());
+            let is_base = options
+                .base
+                .as_ref()
+                .map_or(matches!(branch, "master" | "main"), |base| base == branch);
+            let named = || {
+                Environment::new(if is_base { "base" } else { branch })
+                    .map_err(|error| error.to_string())
+            };
             let environment = options.env.take().map_or_else(named, Ok)?;
             options.saltenv_whitelist = Some(vec![environment.to_string()]);
             options.saltenv.entry(environment).or_default().reference = Some(branch.into());
@@ -152,18 +169,29 @@ impl Remote {
     fn new(url: &str, options: RemoteOptions) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
         // Forges take a token in the place of the user, too.
-        if let Some((user, host)) = rest.split('/').next().and_then(|authority| authority.rsplit_once('@'))
+        if let Some((user, host)) =
+            rest.split('/').next().and_then(|authority| authority.rsplit_once('@'))
             && (scheme.starts_with("http") || user.contains(':'))
         {
-            return Err(format!("the URL of a remote at {host} has credentials: use `user` and `password_secret`"));
+            return Err(format!(
+                "the URL of a remote at {host} has credentials: use `user` and `password_secret`"
+            ));
         }
-        if url.starts_with('-') || url.contains(char::is_control) || !(url.contains(':') || url.starts_with('/')) {
-            return Err(format!("{url:?} is no URL of a git repository: use https://, ssh://, git:// or file://"));
+        if url.starts_with('-')
+            || url.contains(char::is_control)
+            || !(url.contains(':') || url.starts_with('/'))
+        {
+            return Err(format!(
+                "{url:?} is no URL of a git repository: use https://, ssh://, git:// or file://"
+            ));
         }
         if options.password_secret.is_some() && scheme != "https" && !options.insecure_auth {
-            return Err(format!("{url} would get its password in clear: use https://, or `insecure_auth: true`"));
+            return Err(format!(
+                "{url} would get its password in clear: use https://, or `insecure_auth: true`"
+            ));
         }
-        let own = options.saltenv.values().flat_map(|location| [&location.root, &location.mountpoint]);
+        let own =
+            options.saltenv.values().flat_map(|location| [&location.root, &location.mountpoint]);
         for path in own.chain([&options.root, &options.mountpoint]).flatten() {
             split_path(path).map_err(|error| format!("{url}: {error}"))?;
         }

@@ -1,8 +1,8 @@
 //! A budget that many senders share: bounded in total, and no sender gets most of it.
 //!
-//! A sender may hold as much as is still free after it has taken its share (dynamic thresholds, Choudhury and Hahne 1998). Alone
-//! it gets half of the budget; N greedy senders leave 1/(N+1) of it free, so that a sender which holds nothing still finds
-//! room.
+//! A sender may hold as much as is still free after it has taken its share (dynamic thresholds,
+//! Choudhury and Hahne 1998). Alone it gets half of the budget; N greedy senders leave 1/(N+1) of
+//! it free, so that a sender which holds nothing still finds room.
 //!
 //! **Invariants.** Usage never exceeds the budget. A reservation is released when it is dropped.
 
@@ -82,14 +82,19 @@ mod tests {
             let mut places = Vec::new();
             // All of them take what they get, in turn, until no sender gets any more.
             loop {
-                let taken: Vec<Reservation<u32>> = (0..floods).filter_map(|sender| room.take(sender, 10)).collect();
+                let taken: Vec<Reservation<u32>> =
+                    (0..floods).filter_map(|sender| room.take(sender, 10)).collect();
                 if taken.is_empty() {
                     break;
                 }
                 places.extend(taken);
             }
             let share = 64_000 / (floods as usize + 1);
-            assert!(room.free().abs_diff(share) <= 10 * (floods as usize + 1), "{floods}: {} free", room.free());
+            assert!(
+                room.free().abs_diff(share) <= 10 * (floods as usize + 1),
+                "{floods}: {} free",
+                room.free()
+            );
             assert!(room.take(1000, share / 3).is_some(), "who holds nothing finds a place");
             drop(places);
             assert_eq!(room.free(), 64_000);

@@ -1,17 +1,17 @@
 //! Limits the unauthenticated connections on a port that strangers reach.
 //!
-//! Such a connection costs an attacker nothing, so there are few places, and no connection keeps one: when all are taken,
-//! the oldest connection is cut. An honest peer authenticates in milliseconds; an idle connection is soon the oldest,
-//! so a newcomer never waits behind it.
+//! Such a connection costs an attacker nothing, so there are few places, and no connection keeps
+//! one: when all are taken, the oldest connection is cut. An honest peer authenticates in
+//! milliseconds; an idle connection is soon the oldest, so a newcomer never waits behind it.
 //!
-//! **Invariants.** At most `places` connections at one time, at most `per_address` of one address. An [`Unproven`] frees its place
-//! when it is dropped: authenticated, failed or cut.
+//! **Invariants.** At most `places` connections at one time, at most `per_address` of one address.
+//! An [`Unproven`] frees its place when it is dropped: authenticated, failed or cut.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio_util::sync::CancellationToken;
 
 /// What a limiter admits.
@@ -44,8 +44,8 @@ impl ConnectionLimiter {
         Self { limits, inside: Arc::default(), refused: Arc::default(), cut: Arc::default() }
     }
 
-    /// Lets a connection from `address` in, or refuses it because its address has all of its places. If every place is
-    /// taken, the oldest connection is cut.
+    /// Lets a connection from `address` in, or refuses it because its address has all of its
+    /// places. If every place is taken, the oldest connection is cut.
     pub fn enter(&self, address: IpAddr) -> Option<Unproven> {
         let mut inside = self.inside.lock();
         if inside.iter().filter(|held| held.address == address).count() >= self.limits.per_address {
@@ -104,7 +104,9 @@ mod tests {
         let first = limiter.enter(address(1)).expect("room");
         let second = limiter.enter(address(2)).expect("room");
         let third = limiter.enter(address(3)).expect("room, at the cost of the first");
-        assert!(first.cut.is_cancelled() && !second.cut.is_cancelled() && !third.cut.is_cancelled());
+        assert!(
+            first.cut.is_cancelled() && !second.cut.is_cancelled() && !third.cut.is_cancelled()
+        );
         drop(first);
         drop(second);
         let fourth = limiter.enter(address(4)).expect("room");

@@ -38,7 +38,8 @@ impl Bucket {
         there
     }
 
-    /// Takes so many tokens whether they are there or not; answers how long it is until none is owed.
+    /// Takes so many tokens whether they are there or not; answers how long it is until none is
+    /// owed.
     pub fn spend(&mut self, count: u32, now: Duration) -> Duration {
         self.fill(now);
         self.tokens -= f64::from(count);
@@ -72,7 +73,8 @@ pub struct Buckets<K> {
 }
 
 impl<K: Ord> Buckets<K> {
-    /// At most `held_max` of them are remembered; when all of those are in use, a new key gets no token.
+    /// At most `held_max` of them are remembered; when all of those are in use, a new key gets no
+    /// token.
     pub fn new(per_second: u32, burst: u32, held_max: usize) -> Self {
         Self::of(Bucket::new(per_second, burst, Duration::ZERO), held_max)
     }

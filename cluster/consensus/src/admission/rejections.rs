@@ -1,15 +1,18 @@
-//! Requests that a master rejects for exceeding a limit: counted for metrics, and reported as events that name the offender.
+//! Requests that a master rejects for exceeding a limit: counted for metrics, and reported as
+//! events that name the offender.
 //!
 //! ```text
 //!   sessions, inbox, lanes, mesh, API ── refuse(reason), expire(queue) ──▶ counters ──▶ /metrics, by reason, no names
 //!                                     ── tell(kind, who, data) ─ limited ─▶ events ───▶ /v1/events, with the name
 //! ```
 //!
-//! **Invariants.** Counting costs one atomic addition and never fails. One offender is reported once in [`TELL_AGAIN_AFTER`] for
-//! one kind of violation, with how often it was suppressed meanwhile, and all of them together no faster than
+//! **Invariants.** Counting costs one atomic addition and never fails. One offender is reported
+//! once in [`TELL_AGAIN_AFTER`] for one kind of violation, with how often it was suppressed
+//! meanwhile, and all of them together no faster than
 //! [`TOLD_PER_SECOND`]: a peer that floods a master cannot flood its event stream as well.
 //!
-//! **It refuses** names as labels of metrics, and to remember more than [`OFFENDERS_MAX`] offenders.
+//! **It refuses** names as labels of metrics, and to remember more than [`OFFENDERS_MAX`]
+//! offenders.
 
 use crate::admission::rate::Bucket;
 use parking_lot::Mutex;
@@ -17,8 +20,8 @@ use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::broadcast;
 
@@ -252,8 +255,8 @@ impl RejectionLog {
         self.tell(reason.name(), who, json!({}));
     }
 
-    /// Tells that `who` did something of this kind, unless it was told lately. `data` is an object; the names `who`, `kind`
-    /// and `suppressed` are put into it.
+    /// Tells that `who` did something of this kind, unless it was told lately. `data` is an object;
+    /// the names `who`, `kind` and `suppressed` are put into it.
     pub fn tell(&self, kind: &'static str, who: &str, data: Value) {
         let now = self.clock.monotonic();
         let mut told = self.told.lock();
@@ -272,7 +275,8 @@ impl RejectionLog {
         self.announce(kind, who, suppressed, data);
     }
 
-    /// Tells what is never suppressed: something about this master that changes rarely, like its contact to a majority.
+    /// Tells what is never suppressed: something about this master that changes rarely, like its
+    /// contact to a majority.
     pub fn proclaim(&self, kind: &'static str, who: &str, data: Value) {
         self.announce(kind, who, 0, data);
     }
@@ -356,7 +360,10 @@ mod tests {
         clock.0.store(60_001, Ordering::Relaxed);
         rejections.refuse_of(Reason::SessionRate, "web-1");
         let again = heard.try_recv().expect("told again");
-        assert_eq!((again.tag.as_str(), &again.data["suppressed"]), ("saltern/notice/session_rate", &json!(99)));
+        assert_eq!(
+            (again.tag.as_str(), &again.data["suppressed"]),
+            ("saltern/notice/session_rate", &json!(99))
+        );
     }
 
     #[test]

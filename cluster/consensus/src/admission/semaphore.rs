@@ -1,8 +1,9 @@
 //! A fair semaphore: each client waits in a queue of its own.
 //!
-//! **Invariants.** No more than `places` are taken at a time. Waiters are served round robin over the clients, first in,
-//! first out within one: a client with a thousand requests waits behind itself, and every other client for one turn. Waiting
-//! costs no permit, and a cancelled waiter leaves its queue.
+//! **Invariants.** No more than `places` are taken at a time. Waiters are served round robin over
+//! the clients, first in, first out within one: a client with a thousand requests waits behind
+//! itself, and every other client for one turn. Waiting costs no permit, and a cancelled waiter
+//! leaves its queue.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
@@ -37,7 +38,8 @@ impl<K: Ord + Clone> Clone for FairSemaphore<K> {
 impl<K: Ord + Clone> FairSemaphore<K> {
     /// So many places; of each client at most `line_max` wait.
     pub fn new(places: usize, line_max: usize) -> Self {
-        let waiters = Waiters { free: places, lines: BTreeMap::new(), order: VecDeque::new(), line_max };
+        let waiters =
+            Waiters { free: places, lines: BTreeMap::new(), order: VecDeque::new(), line_max };
         Self(Arc::new(Mutex::new(waiters)))
     }
 
@@ -62,7 +64,8 @@ impl<K: Ord + Clone> FairSemaphore<K> {
             line.push_back(turn);
             waiting
         };
-        // The sender stands in a line until its turn comes: this never fails while the places live, and they live here.
+        // The sender stands in a line until its turn comes: this never fails while the places live,
+        // and they live here.
         waiting.await.map_err(|_| QueueFull)
     }
 
@@ -86,7 +89,8 @@ impl<K: Ord + Clone> FairSemaphore<K> {
                 waiters.order.push_back(client);
             }
             let Some(next) = next else { continue };
-            // One who waits no longer gives the place back without coming here again: the lock is held.
+            // One who waits no longer gives the place back without coming here again: the lock is
+            // held.
             match next.send(self.place()) {
                 Ok(()) => return,
                 Err(mut unwanted) => _ = unwanted.0.take(),
@@ -130,7 +134,8 @@ mod tests {
         }
         let served = served.lock();
         assert_eq!(served.len(), 504);
-        let last_of_others = served.iter().rposition(|client| *client != 1).expect("they were served");
+        let last_of_others =
+            served.iter().rposition(|client| *client != 1).expect("they were served");
         assert!(last_of_others < 10, "the last of the others was number {last_of_others}");
         assert_eq!(turns.lock().free, 2);
         assert!(turns.lock().lines.is_empty() && turns.lock().order.is_empty());

@@ -1,7 +1,7 @@
 //! Runs long computations of callers on a few blocking threads, which the callers get in turn.
 //!
-//! **Invariants.** A computation keeps its place until it ends, even if its caller has stopped waiting. So a caller that sets short
-//! deadlines cannot start more of them than there are places.
+//! **Invariants.** A computation keeps its place until it ends, even if its caller has stopped
+//! waiting. So a caller that sets short deadlines cannot start more of them than there are places.
 
 use super::semaphore::{FairSemaphore, QueueFull};
 use saltern_wire::api::{ApiError, ApiErrorCode};
@@ -38,12 +38,14 @@ impl From<NotRun> for ApiError {
 }
 
 impl FairWorkers {
-    /// Creates a pool on the blocking threads of `runtime`. Without one, as in the simulation, work runs in the caller's task.
+    /// Creates a pool on the blocking threads of `runtime`. Without one, as in the simulation, work
+    /// runs in the caller's task.
     pub fn new(runtime: Option<Handle>) -> Self {
         Self { places: FairSemaphore::new(PLACES, WAITING_MAX), runtime }
     }
 
-    /// Runs `work` when it is the turn of `caller`. If the future is dropped before that, `work` never runs.
+    /// Runs `work` when it is the turn of `caller`. If the future is dropped before that, `work`
+    /// never runs.
     pub async fn run<T: Send + 'static>(
         &self,
         caller: &str,

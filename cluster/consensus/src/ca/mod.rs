@@ -6,19 +6,21 @@
 //!   a new master list   ─▶ decided on: Plan ─▶ signed ─▶ in place: Directory                                    (saltern_members)
 //! ```
 //!
-//! The key is shared out among the voters ([`saltern_wire::crypto::threshold`]). It is whole only in one file, the root key, which
-//! `init` writes for the safe, and with the only master of a cluster of one.
+//! The key is shared out among the voters ([`saltern_wire::crypto::threshold`]). It is whole only
+//! in one file, the root key, which `init` writes for the safe, and with the only master of a
+//! cluster of one.
 //!
-//! **Invariants.** A master signs what the log has decided, never bytes that it is sent: one that was broken into gets a signature
-//! for nothing that the others did not take into the truth. Before it signs, it makes sure that it knows everything that was
-//! acknowledged anywhere. The disks of fewer masters than a majority sign nothing, whether or not those masters are still members.
+//! **Invariants.** A master signs what the log has decided, never bytes that it is sent: one that
+//! was broken into gets a signature for nothing that the others did not take into the truth. Before
+//! it signs, it makes sure that it knows everything that was acknowledged anywhere. The disks of
+//! fewer masters than a majority sign nothing, whether or not those masters are still members.
 
 pub mod root_key;
 pub mod sharing;
 pub mod signing;
 
-use crate::pki::signer::CaError;
 use crate::handle::ProposeError;
+use crate::pki::signer::CaError;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 
 /// No majority of the masters signed.
@@ -40,6 +42,9 @@ impl From<ProposeError> for CaError {
 
 impl From<Unsigned> for ApiError {
     fn from(error: Unsigned) -> Self {
-        Self::new(ApiErrorCode::Busy, format!("{error}; try again, the same request is harmless to repeat"))
+        Self::new(
+            ApiErrorCode::Busy,
+            format!("{error}; try again, the same request is harmless to repeat"),
+        )
     }
 }

@@ -1,10 +1,12 @@
 //! The root key: all of the CA's key under a passphrase, in a file that `init` writes for the safe.
 //!
-//! Restoring a backup and recovering from a lost majority need it, nothing else does. The file is one line of JSON. The passphrase
-//! becomes a key by Argon2id (RFC 9106), with a salt and costs that stand in the file; the root key is sealed with it by [`Sealer`].
-//! What can be read without the passphrase is which cluster it is for.
+//! Restoring a backup and recovering from a lost majority need it, nothing else does. The file is
+//! one line of JSON. The passphrase becomes a key by Argon2id (RFC 9106), with a salt and costs
+//! that stand in the file; the root key is sealed with it by [`Sealer`]. What can be read without
+//! the passphrase is which cluster it is for.
 //!
-//! **It refuses** costs that only a wrong file would ask for, so that opening one never takes more than a moment.
+//! **It refuses** costs that only a wrong file would ask for, so that opening one never takes more
+//! than a moment.
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use saltern_wire::ClusterId;
@@ -21,7 +23,8 @@ const FORMAT: u32 = 1;
 /// What the key is sealed as.
 const CONTEXT: &str = "root key";
 
-/// Memory that a guess costs, in KiB: the second choice of RFC 9106, section 4, which a small master has as well.
+/// Memory that a guess costs, in KiB: the second choice of RFC 9106, section 4, which a small
+/// master has as well.
 const MEMORY_KIB: u32 = 64 * 1024;
 
 /// Passes over it.
@@ -55,7 +58,9 @@ pub struct RootKey {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RootKeyError {
     /// The passphrase is no good.
-    #[error("the passphrase has {found} bytes: use {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX}")]
+    #[error(
+        "the passphrase has {found} bytes: use {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX}"
+    )]
     Passphrase {
         /// Its length, in bytes.
         found: usize,
@@ -86,10 +91,14 @@ struct RootKeyFile {
 impl RootKey {
     /// That of a new cluster.
     pub fn draw(entropy: &dyn Entropy) -> Self {
-        Self { cluster: ClusterId::from_bytes(draw(entropy)), key: Share::whole(&Zeroizing::new(draw(entropy))) }
+        Self {
+            cluster: ClusterId::from_bytes(draw(entropy)),
+            key: Share::whole(&Zeroizing::new(draw(entropy))),
+        }
     }
 
-    /// The key under `passphrase`, as a file's text. Takes a good part of a second of one core, on purpose.
+    /// The key under `passphrase`, as a file's text. Takes a good part of a second of one core, on
+    /// purpose.
     pub fn seal(&self, passphrase: &str, entropy: &dyn Entropy) -> Result<String, RootKeyError> {
         check_passphrase(passphrase)?;
         let salt: [u8; 16] = draw(entropy);
@@ -104,24 +113,37 @@ impl RootKey {
             passes: PASSES,
             sealed: hex::encode(sealed),
         };
-        serde_json::to_string(&file).map(|text| text + "\n").map_err(|error| RootKeyError::Malformed(error.to_string()))
+        serde_json::to_string(&file)
+            .map(|text| text + "\n")
+            .map_err(|error| RootKeyError::Malformed(error.to_string()))
     }
 
     /// Opens what [`RootKey::seal`] made.
     pub fn open(text: &str, passphrase: &str) -> Result<Self, RootKeyError> {
         let malformed = |cause: String| RootKeyError::Malformed(cause);
-        let file: RootKeyFile = serde_json::from_str(text).map_err(|error| malformed(error.to_string()))?;
+        let file: RootKeyFile =
+            serde_json::from_str(text).map_err(|error| malformed(error.to_string()))?;
         if file.saltern_root_key != FORMAT {
-            return Err(malformed(format!("it has format {}, this build reads {FORMAT}", file.saltern_root_key)));
+            return Err(malformed(format!(
+                "it has format {}, this build reads {FORMAT}",
+                file.saltern_root_key
+            )));
         }
         if file.memory_kib > MEMORY_KIB_MAX || file.passes > PASSES_MAX {
-            return Err(malformed(format!("it asks for {} KiB and {} passes", file.memory_kib, file.passes)));
+            return Err(malformed(format!(
+                "it asks for {} KiB and {} passes",
+                file.memory_kib, file.passes
+            )));
         }
         check_passphrase(passphrase)?;
         let bytes = |text: &str| hex::decode(text).map_err(|error| malformed(error.to_string()));
         let key = derive(passphrase, &bytes(&file.salt)?, file.memory_kib, file.passes)?;
-        let plain = Sealer::new(*key).open(CONTEXT, &bytes(&file.sealed)?).map_err(|_| RootKeyError::Sealed)?;
-        let plain = Zeroizing::new(plain.as_slice().try_into().map_err(|_| malformed("it is not 32 bytes".into()))?);
+        let plain = Sealer::new(*key)
+            .open(CONTEXT, &bytes(&file.sealed)?)
+            .map_err(|_| RootKeyError::Sealed)?;
+        let plain = Zeroizing::new(
+            plain.as_slice().try_into().map_err(|_| malformed("it is not 32 bytes".into()))?,
+        );
         let key = Share::from_bytes(&plain).map_err(|error| malformed(error.to_string()))?;
         if key.public_key().fingerprint() != file.ca_fingerprint {
             return Err(malformed("its key is not the one it names".into()));
@@ -136,7 +158,12 @@ fn check_passphrase(passphrase: &str) -> Result<(), RootKeyError> {
     if good { Ok(()) } else { Err(RootKeyError::Passphrase { found }) }
 }
 
-fn derive(passphrase: &str, salt: &[u8], memory_kib: u32, passes: u32) -> Result<Zeroizing<[u8; 32]>, RootKeyError> {
+fn derive(
+    passphrase: &str,
+    salt: &[u8],
+    memory_kib: u32,
+    passes: u32,
+) -> Result<Zeroizing<[u8; 32]>, RootKeyError> {
     let failed = |error: argon2::Error| RootKeyError::Derivation(error.to_string());
     let parameters = Params::new(memory_kib, passes, 1, Some(32)).map_err(failed)?;
     let mut key = Zeroizing::new([0; 32]);
@@ -153,7 +180,10 @@ mod tests {
     const PASSPHRASE: &str = "correct horse battery";
 
     fn root_key() -> RootKey {
-        RootKey { cluster: ClusterId::from_bytes([3; 16]), key: Share::whole(&Zeroizing::new([1; 32])) }
+        RootKey {
+            cluster: ClusterId::from_bytes([3; 16]),
+            key: Share::whole(&Zeroizing::new([1; 32])),
+        }
     }
 
     fn sealed() -> String {
@@ -179,6 +209,9 @@ mod tests {
         let greedy = text.replace("\"passes\":3", "\"passes\":999");
         assert!(matches!(RootKey::open(&greedy, PASSPHRASE), Err(RootKeyError::Malformed(_))));
         assert!(matches!(RootKey::open("{}", PASSPHRASE), Err(RootKeyError::Malformed(_))));
-        assert_eq!(root_key().seal("short", &SystemEntropy), Err(RootKeyError::Passphrase { found: 5 }));
+        assert_eq!(
+            root_key().seal("short", &SystemEntropy),
+            Err(RootKeyError::Passphrase { found: 5 })
+        );
     }
 }

@@ -1,9 +1,11 @@
-//! One proposal on its way into the log: sent to the current leader, and retried until its deadline.
+//! One proposal on its way into the log: sent to the current leader, and retried until its
+//! deadline.
 //!
-//! **Invariants.** What was never handed to a log is refused ([`ProposeError::NoQuorum`], [`ProposeError::Busy`]); what may be
-//! in one is *unknown*. A proposal whose deadline has passed is not handed to any log any more.
+//! **Invariants.** What was never handed to a log is refused ([`ProposeError::NoQuorum`],
+//! [`ProposeError::Busy`]); what may be in one is *unknown*. A proposal whose deadline has passed
+//! is not handed to any log any more.
 
-use super::{LEADER_POLL, Lane, ProposeError, Consensus};
+use super::{Consensus, LEADER_POLL, Lane, ProposeError};
 use crate::admission::rejections::{Queue, Reason};
 use crate::mesh::MeshError;
 use crate::mesh::message::{Channel, ProposeRefusal, Proposed, Request, Response};
@@ -31,14 +33,20 @@ impl Attempts<'_> {
             let inner = &self.consensus.0;
             let state = inner.group.leading();
             if state.is_stopped {
-                return Err(if handed_over { ProposeError::Unknown } else { ProposeError::Stopped });
+                return Err(if handed_over {
+                    ProposeError::Unknown
+                } else {
+                    ProposeError::Stopped
+                });
             }
             let left = self.deadline.saturating_sub(inner.clock.monotonic());
             if left.is_zero() {
                 return Err(self.late(handed_over, state.leader.is_some()));
             }
             let outcome = match state.leader {
-                Some(_) if state.is_self => self.consensus.propose_here(proposal.clone(), self.lane, left).await,
+                Some(_) if state.is_self => {
+                    self.consensus.propose_here(proposal.clone(), self.lane, left).await
+                }
                 // Boxed: its future is large, and the leader's own proposals would carry it too.
                 Some(leader) => Box::pin(self.forward(leader, &proposal, left)).await,
                 None => Err(ProposeRefusal::NotLeader(None)),
@@ -48,7 +56,11 @@ impl Attempts<'_> {
                 Err(ProposeRefusal::Busy) if handed_over => return Err(ProposeError::Unknown),
                 Err(ProposeRefusal::Busy) => return Err(ProposeError::Busy),
                 Err(ProposeRefusal::NoRoom(room)) if inner.clock.monotonic() >= relieved => {
-                    return Err(if handed_over { ProposeError::Unknown } else { ProposeError::NoRoom(room) });
+                    return Err(if handed_over {
+                        ProposeError::Unknown
+                    } else {
+                        ProposeError::NoRoom(room)
+                    });
                 }
                 Err(ProposeRefusal::NoRoom(_)) => tokio::time::sleep(LEADER_POLL * 5).await,
                 Err(ProposeRefusal::Unknown) => handed_over = true,
@@ -56,7 +68,11 @@ impl Attempts<'_> {
             }
             if self.consensus.is_lost() {
                 inner.rejections.refuse(Reason::NoQuorum);
-                return Err(if handed_over { ProposeError::Unknown } else { ProposeError::NoQuorum });
+                return Err(if handed_over {
+                    ProposeError::Unknown
+                } else {
+                    ProposeError::NoQuorum
+                });
             }
             inner.group.changed(LEADER_POLL.min(left)).await;
         }
@@ -71,7 +87,12 @@ impl Attempts<'_> {
         if led { ProposeError::Busy } else { ProposeError::NoQuorum }
     }
 
-    async fn forward(&self, leader: MasterId, proposal: &Proposal, left: Duration) -> Result<Proposed, ProposeRefusal> {
+    async fn forward(
+        &self,
+        leader: MasterId,
+        proposal: &Proposal,
+        left: Duration,
+    ) -> Result<Proposed, ProposeRefusal> {
         let inner = &self.consensus.0;
         let bulk = self.lane == Lane::Bulk;
         let _turn = match bulk {
@@ -83,7 +104,8 @@ impl Attempts<'_> {
             false => None,
         };
         let left = self.deadline.saturating_sub(inner.clock.monotonic());
-        // One attempt is bounded well below the whole, so that a frozen leader costs one attempt, not the proposal.
+        // One attempt is bounded well below the whole, so that a frozen leader costs one attempt,
+        // not the proposal.
         let within = left.min(self.consensus.patience());
         let request = Request::Propose {
             proposal: Box::new(proposal.clone()),
@@ -103,7 +125,9 @@ impl Attempts<'_> {
                 Err(ProposeRefusal::Unknown)
             }
             Err(MeshError::Unanswered { .. }) => Err(ProposeRefusal::Unknown),
-            Err(MeshError::Stranger(_) | MeshError::Unreachable { .. }) => Err(ProposeRefusal::NotLeader(None)),
+            Err(MeshError::Stranger(_) | MeshError::Unreachable { .. }) => {
+                Err(ProposeRefusal::NotLeader(None))
+            }
         }
     }
 }
@@ -111,18 +135,25 @@ impl Attempts<'_> {
 impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         let (code, message) = match error {
-            ProposeError::NoRoom(room) => return Self::new(ApiErrorCode::Busy, format!("{room}; nothing was written")),
+            ProposeError::NoRoom(room) => {
+                return Self::new(ApiErrorCode::Busy, format!("{room}; nothing was written"));
+            }
             ProposeError::NoQuorum => (
                 ApiErrorCode::NoQuorum,
-                "no quorum: this master reaches no majority of the masters; nothing was written, try again",
+                "no quorum: this master reaches no majority of the masters; \
+                 nothing was written, try again",
             ),
-            ProposeError::Unknown => {
-                (ApiErrorCode::Unknown, "the outcome is unknown: ask again under the same request id to find out")
+            ProposeError::Unknown => (
+                ApiErrorCode::Unknown,
+                "the outcome is unknown: ask again under the same request id to find out",
+            ),
+            ProposeError::Busy => {
+                (ApiErrorCode::Busy, "too much waits already; nothing was written, try again")
             }
-            ProposeError::Busy => (ApiErrorCode::Busy, "too much waits already; nothing was written, try again"),
-            ProposeError::Stopped => {
-                (ApiErrorCode::NoQuorum, "this master is stopping; nothing was written, ask another one")
-            }
+            ProposeError::Stopped => (
+                ApiErrorCode::NoQuorum,
+                "this master is stopping; nothing was written, ask another one",
+            ),
         };
         Self::new(code, message)
     }

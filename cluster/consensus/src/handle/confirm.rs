@@ -1,9 +1,10 @@
 //! Batched ReadIndex: confirms for many callers at once that this master's copy is current.
 //!
-//! **Invariants.** A question is answered by a ReadIndex that began after it was asked. What is asked while one is under way
-//! waits for the next, together: a herd costs a few round trips, not one each. Every question has its own deadline.
+//! **Invariants.** A question is answered by a ReadIndex that began after it was asked. What is
+//! asked while one is under way waits for the next, together: a herd costs a few round trips, not
+//! one each. Every question has its own deadline.
 
-use super::{LEADER_POLL, ProposeError, Consensus};
+use super::{Consensus, LEADER_POLL, ProposeError};
 use crate::mesh::message::{Channel, Request, Response};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -18,7 +19,8 @@ const WAITING_MAX: usize = 8192;
 /// Questions that go together.
 const TOGETHER_MAX: usize = 1024;
 
-/// ReadIndexes under way at one time: enough for one to begin every few milliseconds at the longest round trips.
+/// ReadIndexes under way at one time: enough for one to begin every few milliseconds at the longest
+/// round trips.
 const UNDER_WAY_MAX: usize = 8;
 
 struct Question {
@@ -41,7 +43,8 @@ impl Default for Confirmations {
 }
 
 impl Consensus {
-    /// ReadIndex: returns once everything that was acknowledged anywhere before the call is applied here.
+    /// ReadIndex: returns once everything that was acknowledged anywhere before the call is applied
+    /// here.
     pub async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError> {
         let (answer, answered) = oneshot::channel();
         let asked = self.clock().monotonic();
@@ -51,7 +54,8 @@ impl Consensus {
         match tokio::time::timeout(within, answered).await {
             Ok(Ok(outcome)) => {
                 if outcome.is_ok() {
-                    // The confirmation holds for every reader on this master, not only for this caller.
+                    // The confirmation holds for every reader on this master, not only for this
+                    // caller.
                     self.contact().handle_confirmed(asked);
                 }
                 outcome
@@ -84,7 +88,8 @@ impl Consensus {
         }
     }
 
-    /// Asks for all of these together, as long as the most patient of them waits. The others have timers of their own.
+    /// Asks for all of these together, as long as the most patient of them waits. The others have
+    /// timers of their own.
     async fn answer(&self, questions: Vec<Question>) {
         let now = self.clock().monotonic();
         let deadline = questions.iter().map(|question| question.deadline).max().unwrap_or(now);
@@ -114,7 +119,8 @@ impl Consensus {
         if state.is_self {
             return self.read_index_here().await;
         }
-        let reply = self.0.mesh.ask(state.leader?, Channel::Work, &Request::ReadIndex, self.lease()).await;
+        let reply =
+            self.0.mesh.ask(state.leader?, Channel::Work, &Request::ReadIndex, self.lease()).await;
         match reply {
             Ok(Response::ReadIndex(revision)) => revision,
             _ => None,

@@ -5,12 +5,13 @@
 //!   fresh          stale            stale                                  fresh
 //! ```
 //!
-//! **Invariants.** Contact makes a follower fresh only if it has applied what its leader had committed within the lease, and no
-//! gap lies between it and a confirmation that was asked for after the last gap: the first words after a gap may have lain in a
-//! queue for as long as the gap was. A leader counts acknowledgements of what it sent itself, and nothing before it has applied
+//! **Invariants.** Contact makes a follower fresh only if it has applied what its leader had
+//! committed within the lease, and no gap lies between it and a confirmation that was asked for
+//! after the last gap: the first words after a gap may have lain in a queue for as long as the gap
+//! was. A leader counts acknowledgements of what it sent itself, and nothing before it has applied
 //! an entry of its own term: until then its predecessor may have acknowledged more than it knows.
 
-use super::{LEADER_POLL, Consensus};
+use super::{Consensus, LEADER_POLL};
 use parking_lot::MutexGuard;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +30,8 @@ pub(super) struct Contact {
 pub(super) enum Sound {
     /// This master leads.
     Leads {
-        /// Whether it has applied an entry of its term, and with it all that its predecessors acknowledged.
+        /// Whether it has applied an entry of its term, and with it all that its predecessors
+        /// acknowledged.
         settled: bool,
         /// When a majority last acknowledged that it leads.
         acknowledged: Duration,
@@ -64,7 +66,9 @@ impl Contact {
     pub(super) fn age(&mut self, now: Duration, sound: Sound, lease: Duration) -> Duration {
         let (sound, current) = match sound {
             Sound::Leads { settled, acknowledged } => (settled, Some(acknowledged)),
-            Sound::Follows { since, current } => (!since.is_zero() && self.is_confirmed(since), current),
+            Sound::Follows { since, current } => {
+                (!since.is_zero() && self.is_confirmed(since), current)
+            }
         };
         if sound && let Some(current) = current {
             self.current = self.current.max(current);
@@ -76,16 +80,20 @@ impl Contact {
 }
 
 impl Consensus {
-    /// Each time a leader is heard again after a gap, asks a majority for how far the truth has come and waits until that is
-    /// applied here. Until then nothing here is fresh. Runs until `stop`.
+    /// Each time a leader is heard again after a gap, asks a majority for how far the truth has
+    /// come and waits until that is applied here. Until then nothing here is fresh. Runs until
+    /// `stop`.
     pub async fn follow_contact(self, stop: CancellationToken) {
         let mut since = self.0.group.heard_since();
         let follow = async {
-            while let Ok(regained) = since.wait_for(|since| !self.contact().is_confirmed(*since)).await.map(|at| *at) {
+            while let Ok(regained) =
+                since.wait_for(|since| !self.contact().is_confirmed(*since)).await.map(|at| *at)
+            {
                 let asked = self.0.clock.monotonic();
                 match self.confirm(self.patience()).await {
                     Ok(_) => self.contact().handle_confirmed(asked.max(regained)),
-                    // The leader is gone again, or this master is far behind: what was heard is believed no more than before.
+                    // The leader is gone again, or this master is far behind: what was heard is
+                    // believed no more than before.
                     Err(error) => {
                         tracing::debug!(%error, "contact to a majority is not confirmed yet");
                         tokio::time::sleep(LEADER_POLL).await;
@@ -122,7 +130,11 @@ mod tests {
     fn what_is_heard_after_a_gap_counts_once_a_majority_was_asked() {
         let mut contact = Contact::new(at(0));
         contact.handle_confirmed(at(100));
-        assert_eq!(contact.age(at(1_000), follows(90, 990), LEASE), at(10), "no gap since it was confirmed");
+        assert_eq!(
+            contact.age(at(1_000), follows(90, 990), LEASE),
+            at(10),
+            "no gap since it was confirmed"
+        );
         // Frozen for eight seconds; then it reads what the leader sent before.
         assert_eq!(
             contact.age(at(9_001), follows(9_000, 9_000), LEASE),
@@ -136,7 +148,10 @@ mod tests {
     #[test]
     fn a_master_that_just_started_is_not_fresh() {
         let mut contact = Contact::new(at(1_000));
-        assert_eq!(contact.age(at(1_001), Sound::Follows { since: at(0), current: None }, LEASE), LEASE);
+        assert_eq!(
+            contact.age(at(1_001), Sound::Follows { since: at(0), current: None }, LEASE),
+            LEASE
+        );
     }
 
     #[test]
@@ -165,7 +180,11 @@ mod tests {
         let mut contact = Contact::new(at(0));
         let leads = |acknowledged| Sound::Leads { settled: true, acknowledged: at(acknowledged) };
         assert_eq!(contact.age(at(9_000), leads(8_980), LEASE), at(20));
-        assert_eq!(contact.age(at(9_100), follows(9_100, 9_100), LEASE), LEASE, "it stepped down and heard a new one");
+        assert_eq!(
+            contact.age(at(9_100), follows(9_100, 9_100), LEASE),
+            LEASE,
+            "it stepped down and heard a new one"
+        );
         assert_eq!(contact.age(at(10_000), follows(9_100, 9_900), LEASE), at(10_000 - 8_980));
     }
 

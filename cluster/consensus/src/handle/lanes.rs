@@ -5,11 +5,11 @@
 //!   bulk    ──▶ a place to wait in, or busy ──▶ one of few turns ─▶ the log
 //! ```
 //!
-//! **Invariants.** Control never waits for bulk: no more than [`BULK_IN_FLIGHT_MAX`] bulk entries, each bounded in bytes, are in
-//! flight at one time. While the engine lets writes wait, bulk is refused as busy: minions keep what they have. What waits
-//! is bounded, and by its own deadline.
+//! **Invariants.** Control never waits for bulk: no more than [`BULK_IN_FLIGHT_MAX`] bulk entries,
+//! each bounded in bytes, are in flight at one time. While the engine lets writes wait, bulk is
+//! refused as busy: minions keep what they have. What waits is bounded, and by its own deadline.
 
-use super::{Lane, Consensus};
+use super::{Consensus, Lane};
 use crate::admission::rejections::{Queue, Reason};
 use crate::mesh::message::ProposeRefusal;
 use parking_lot::Mutex;
@@ -19,15 +19,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 /// Bulk entries on their way at one time at the leader: control never waits behind more.
 const BULK_IN_FLIGHT_MAX: usize = 8;
 
-/// Control entries on their way at one time; more are refused as busy. A thousand writers at the leader, and as many again by way
-/// of the other masters.
+/// Control entries on their way at one time; more are refused as busy. A thousand writers at the
+/// leader, and as many again by way of the other masters.
 const CONTROL_IN_FLIGHT_MAX: usize = 2048;
 
 /// Bulk proposals that may wait for their turn; more are refused as busy.
 const BULK_WAITING_MAX: usize = 1024;
 
-/// Bulk proposals that one master has on their way to the leader at one time: as many as keep a slow link busy. They have a
-/// connection of their own, and share the link with control.
+/// Bulk proposals that one master has on their way to the leader at one time: as many as keep a
+/// slow link busy. They have a connection of their own, and share the link with control.
 const BULK_FORWARDED_MAX: usize = 32;
 
 /// How long a look at the engines counts: they need a mutex of theirs for it.
@@ -57,8 +57,13 @@ impl Default for Lanes {
 }
 
 impl Consensus {
-    /// A place in a lane: control has many and never waits, bulk has few and waits for one of them, at most `within`.
-    pub(super) async fn turn(&self, lane: Lane, within: Duration) -> Result<SemaphorePermit<'_>, ProposeRefusal> {
+    /// A place in a lane: control has many and never waits, bulk has few and waits for one of them,
+    /// at most `within`.
+    pub(super) async fn turn(
+        &self,
+        lane: Lane,
+        within: Duration,
+    ) -> Result<SemaphorePermit<'_>, ProposeRefusal> {
         let lanes = &self.0.lanes;
         let busy = |reason| {
             self.0.rejections.refuse(reason);
@@ -68,7 +73,8 @@ impl Consensus {
             Lane::Control => lanes.control.try_acquire().map_err(|_| busy(Reason::ControlLane)),
             Lane::Bulk if self.is_stalled() => Err(busy(Reason::WriteStall)),
             Lane::Bulk => {
-                let _waiting = lanes.bulk_waiting.try_acquire().map_err(|_| busy(Reason::BulkLane))?;
+                let _waiting =
+                    lanes.bulk_waiting.try_acquire().map_err(|_| busy(Reason::BulkLane))?;
                 match tokio::time::timeout(within, lanes.bulk.acquire()).await {
                     Ok(turn) => turn.map_err(|_| ProposeRefusal::Busy),
                     Err(_) => {
@@ -80,8 +86,8 @@ impl Consensus {
         }
     }
 
-    /// Whether writes to this master's log or tables wait until the engine has caught up. What waits behind them would wait
-    /// for an unknown time; control, which is little, still goes.
+    /// Whether writes to this master's log or tables wait until the engine has caught up. What
+    /// waits behind them would wait for an unknown time; control, which is little, still goes.
     fn is_stalled(&self) -> bool {
         let now = self.0.clock.monotonic();
         let mut known = self.0.lanes.stalled.lock();

@@ -1,4 +1,5 @@
-//! What this master knows of the latencies between masters, and of the timing that each of them runs with.
+//! What this master knows of the latencies between masters, and of the timing that each of them
+//! runs with.
 
 use super::Consensus;
 use crate::mesh::latency::Latencies;
@@ -21,7 +22,8 @@ impl Consensus {
         }
     }
 
-    /// The profile that this master runs with; `None` if its configuration gives it a timing of its own.
+    /// The profile that this master runs with; `None` if its configuration gives it a timing of its
+    /// own.
     pub fn profile(&self) -> Option<Profile> {
         Profile::of(self.timing())
     }

@@ -7,8 +7,8 @@ use saltern_wire::MasterId;
 use saltern_wire::crypto::Signed;
 use saltern_wire::master::{MasterList, MasterState, Role};
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 /// A master list that does not name this master: it was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,8 @@ pub struct Expelled {
 pub(super) struct Membership {
     expelled: OnceLock<Expelled>,
     under_way: AtomicUsize,
-    /// What the newest master list says of this master; asked too often to open the master list each time.
+    /// What the newest master list says of this master; asked too often to open the master list
+    /// each time.
     draining: AtomicBool,
     /// The number of the state secret in force that this master holds, plus one; 0 for none.
     secret: AtomicU64,
@@ -57,13 +58,15 @@ impl Consensus {
         self.0.membership.expelled.get().copied()
     }
 
-    /// Takes a master list in that `ca` signed and another master showed instead of an answer: that one no longer takes this master
-    /// for a member. If the master list is at least as new as the one applied here and does not name this master, it was removed.
+    /// Takes a master list in that `ca` signed and another master showed instead of an answer: that
+    /// one no longer takes this master for a member. If the master list is at least as new as the
+    /// one applied here and does not name this master, it was removed.
     ///
-    /// What is applied here does not say so by itself: until the group has let this master go, its vote may be what the change
-    /// needs.
+    /// What is applied here does not say so by itself: until the group has let this master go, its
+    /// vote may be what the change needs.
     pub fn handle_shown(&self, signed: &Signed<MasterList>, credentials: &Credentials) {
-        let (Ok(shown), Ok(given)) = (signed.verify(&credentials.ca), credentials.master_list.verify(&credentials.ca))
+        let (Ok(shown), Ok(given)) =
+            (signed.verify(&credentials.ca), credentials.master_list.verify(&credentials.ca))
         else {
             return tracing::warn!("a master list was shown that the cluster's CA did not sign");
         };
@@ -79,12 +82,18 @@ impl Consensus {
 
     /// The newest entry that any master is known to have applied.
     pub fn newest_probed(&self) -> Option<u64> {
-        self.status().members.iter().filter(|member| member.id != self.id()).filter_map(|member| member.last_log).max()
+        self.status()
+            .members
+            .iter()
+            .filter(|member| member.id != self.id())
+            .filter_map(|member| member.last_log)
+            .max()
     }
 
     /// Takes the newest master list in.
     pub fn handle_master_list(&self, newest: &MasterList) {
-        let draining = newest.master(self.id()).is_some_and(|own| own.state == MasterState::Draining);
+        let draining =
+            newest.master(self.id()).is_some_and(|own| own.state == MasterState::Draining);
         self.0.membership.draining.store(draining, Ordering::Relaxed);
     }
 

@@ -1,4 +1,5 @@
-//! The handle to the replicated truth: propose, read, follow. Every part of a master that is not Raft holds one of these.
+//! The handle to the replicated truth: propose, read, follow. Every part of a master that is not
+//! Raft holds one of these.
 //!
 //! ```text
 //!   propose ─▶ leader here? ─ yes ─▶ Group::write ─▶ committed and applied
@@ -6,14 +7,15 @@
 //!                  └─▶ Mesh::ask(leader, Propose) ─▶ wait until applied here as well ─▶ Committed
 //! ```
 //!
-//! **Invariants.** A proposal is retried under one request id until its deadline, so repeating it is harmless. `NoQuorum`
-//! is answered only when nothing was handed to any log; otherwise the outcome is `Unknown`. A committed proposal has been
-//! applied on this master before the caller hears of it, so that the caller reads its own writes here. This master is fresh
-//! only while it hears a majority within its lease, has applied what that majority had committed then, *and* a ReadIndex asked
-//! since the last gap has been applied ([`contact`]).
+//! **Invariants.** A proposal is retried under one request id until its deadline, so repeating it
+//! is harmless. `NoQuorum` is answered only when nothing was handed to any log; otherwise the
+//! outcome is `Unknown`. A committed proposal has been applied on this master before the caller
+//! hears of it, so that the caller reads its own writes here. This master is fresh only while it
+//! hears a majority within its lease, has applied what that majority had committed then, *and* a
+//! ReadIndex asked since the last gap has been applied ([`contact`]).
 //!
-//! Control and bulk have lanes of their own at the leader, and bulk few places on the way there: a flood of returns does not
-//! stand before the revocation of a key.
+//! Control and bulk have lanes of their own at the leader, and bulk few places on the way there: a
+//! flood of returns does not stand before the revocation of a key.
 
 mod attempts;
 mod confirm;
@@ -41,29 +43,30 @@ use attempts::Attempts;
 use confirm::Confirmations;
 use contact::{Contact, Sound};
 use denials::Denials;
-use saltern_wire::cast;
 pub use denials::RefusedJoiner;
 use lanes::Lanes;
 pub use members::Expelled;
 use members::Membership;
+use parking_lot::Mutex;
 pub use request::{Lane, ProposeRequest};
 use room::DecidingLevel;
 use saltern_store::command::{Applied, Proposal};
 use saltern_store::{AppliedEntry, Tables};
+use saltern_wire::cast;
 use saltern_wire::io::{Clock, Entropy, draw};
-use saltern_wire::{LogicalTime, MasterId, RequestId, LogIndex};
+use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
 pub use status::{Probed, Quorum, RaftMember, RaftStatus};
-use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::{Notify, broadcast, watch};
 
 /// How long a proposal may take, retries included, before its outcome is called unknown.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Looks at the masters' clocks that a fresh leader takes before its first stamp: two seconds in all.
+/// Looks at the masters' clocks that a fresh leader takes before its first stamp: two seconds in
+/// all.
 const CLOCK_SETTLE_POLLS: usize = 100;
 
 /// Pause between two looks for a leader.
@@ -132,7 +135,8 @@ struct Inner {
 pub struct Consensus(Arc<Inner>);
 
 impl Consensus {
-    /// Over a running member of the group, which knows feature levels up to `level` and holds these shares of the CA's key.
+    /// Over a running member of the group, which knows feature levels up to `level` and holds these
+    /// shares of the CA's key.
     pub fn new(
         id: MasterId,
         shares: Arc<Keyring>,
@@ -219,12 +223,12 @@ impl Consensus {
     /// Writes a command to the log from any master, and waits until this master has applied it.
     ///
     /// A command that the state machine rejects, or that the actor may not issue, still returns
-    /// `Ok`: the rejection is in [`Committed::applied`]. The actor's permissions are checked by this
-    /// master, by the leader, and again when the entry is applied.
+    /// `Ok`: the rejection is in [`Committed::applied`]. The actor's permissions are checked by
+    /// this master, by the leader, and again when the entry is applied.
     ///
-    /// Fails if there is no quorum, the queue is full, a disk is full, the master is stopping, or the
-    /// timeout passes. After [`ProposeError::Unknown`] the command may have been committed; propose
-    /// it again with the same request id to find out.
+    /// Fails if there is no quorum, the queue is full, a disk is full, the master is stopping, or
+    /// the timeout passes. After [`ProposeError::Unknown`] the command may have been committed;
+    /// propose it again with the same request id to find out.
     pub async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
         let ProposeRequest { command, lane, id, actor, timeout } = request;
 
@@ -233,19 +237,26 @@ impl Consensus {
         {
             let (action, target) = self.tables().describe(&command);
             Box::pin(self.note_denied(actor.clone(), action, target, refused.to_string())).await;
-            return Ok(Committed { revision: self.revision(), time: self.tables().time(), applied: Err(refused) });
+            return Ok(Committed {
+                revision: self.revision(),
+                time: self.tables().time(),
+                applied: Err(refused),
+            });
         }
 
         let _under_way = self.0.membership.begin();
         let request = match (lane, id) {
             (_, Some(id)) => Some(id),
-            (Lane::Control, None) => {
-                Some(RequestId::time_ordered(self.0.clock.wall_unix_micros(), draw(&*self.0.entropy)))
-            }
-            // Returns, acceptance, facts and mine reports are harmless to repeat by their own nature.
+            (Lane::Control, None) => Some(RequestId::time_ordered(
+                self.0.clock.wall_unix_micros(),
+                draw(&*self.0.entropy),
+            )),
+            // Returns, acceptance, facts and mine reports are harmless to repeat by their own
+            // nature.
             (Lane::Bulk, None) => None,
         };
-        let proposal = Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
+        let proposal =
+            Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
 
         // A master that takes no more entries would never apply this one: another one may.
         if self.space().level() == Level::Exhausted {
@@ -258,11 +269,15 @@ impl Consensus {
         let proposed = Attempts { consensus: self, lane, deadline }.run(proposal).await?;
         let left = deadline.saturating_sub(self.0.clock.monotonic());
         self.reach(proposed.revision, left).await.map_err(|_| ProposeError::Unknown)?;
-        Ok(Committed { revision: proposed.revision, time: proposed.time, applied: proposed.applied })
+        Ok(Committed {
+            revision: proposed.revision,
+            time: proposed.time,
+            applied: proposed.applied,
+        })
     }
 
-    /// Carries a proposal into the log if this master leads; nothing is written once `within` is over. Serves
-    /// [`crate::mesh::message::Request::Propose`].
+    /// Carries a proposal into the log if this master leads; nothing is written once `within` is
+    /// over. Serves [`crate::mesh::message::Request::Propose`].
     pub async fn propose_here(
         &self,
         mut proposal: Proposal,
@@ -273,8 +288,14 @@ impl Consensus {
         if !leading.is_self {
             return Err(ProposeRefusal::NotLeader(leading.leader));
         }
-        if let Some(Err(refused)) = proposal.actor.as_ref().map(|actor| self.permit(actor, &proposal.command)) {
-            return Ok(Proposed { revision: self.revision(), time: self.tables().time(), applied: Err(refused) });
+        if let Some(Err(refused)) =
+            proposal.actor.as_ref().map(|actor| self.permit(actor, &proposal.command))
+        {
+            return Ok(Proposed {
+                revision: self.revision(),
+                time: self.tables().time(),
+                applied: Err(refused),
+            });
         }
         self.require_room(&proposal.command)?;
         let deadline = self.0.clock.monotonic() + within.min(PROPOSE_TIMEOUT);
@@ -291,7 +312,9 @@ impl Consensus {
         proposal.stamp = self.now();
         match tokio::time::timeout(left, self.0.group.write(proposal, lane == Lane::Bulk)).await {
             Ok(Ok(written)) => match written.applied {
-                Some(applied) => Ok(Proposed { revision: written.revision, time: written.time, applied }),
+                Some(applied) => {
+                    Ok(Proposed { revision: written.revision, time: written.time, applied })
+                }
                 None => Err(ProposeRefusal::Unknown),
             },
             Ok(Err(GroupError::NotLeader(leader))) => Err(ProposeRefusal::NotLeader(leader)),
@@ -312,12 +335,15 @@ impl Consensus {
         self.0.group.config().lease()
     }
 
-    /// How long there may be no quorum before new proposals are refused at once: long enough for an ordinary election.
+    /// How long there may be no quorum before new proposals are refused at once: long enough for an
+    /// ordinary election.
     fn patience(&self) -> Duration {
-        Duration::from_millis(self.0.group.config().election_ms_max * 6).max(Duration::from_millis(1500))
+        Duration::from_millis(self.0.group.config().election_ms_max * 6)
+            .max(Duration::from_millis(1500))
     }
 
-    /// Hears of every entry that is applied from now on. A listener that lags is told so and reads the tables instead.
+    /// Hears of every entry that is applied from now on. A listener that lags is told so and reads
+    /// the tables instead.
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.0.group.machine().effects()
     }
@@ -339,7 +365,8 @@ impl Consensus {
             return Ok(());
         }
         let mut applied = self.applied();
-        let reached = tokio::time::timeout(within, applied.wait_for(|index| *index >= revision.0)).await;
+        let reached =
+            tokio::time::timeout(within, applied.wait_for(|index| *index >= revision.0)).await;
         match reached {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ProposeError::Stopped),
@@ -350,21 +377,31 @@ impl Consensus {
     /// Contact to a majority.
     pub fn quorum(&self) -> Quorum {
         let leading = self.0.group.leading();
-        // In this order: what is current now may be so only since a gap that the beginning tells of.
+        // In this order: what is current now may be so only since a gap that the beginning tells
+        // of.
         let current = self.0.group.current();
         let heard = self.0.group.heard();
         let now = self.0.clock.monotonic();
         let heard_ago = self.quorum_age(leading);
         let contact = heard_ago < self.lease();
         let heard = if leading.is_self {
-            Sound::Leads { settled: leading.is_settled, acknowledged: now.saturating_sub(heard_ago) }
+            Sound::Leads {
+                settled: leading.is_settled,
+                acknowledged: now.saturating_sub(heard_ago),
+            }
         } else {
             Sound::Follows { since: heard.since, current }
         };
         let age = self.contact().age(now, heard, self.lease());
         let fresh = age < self.lease();
         let stale_ms = (!fresh).then(|| cast::millis(age));
-        Quorum { fresh, contact, stale_ms, leader: leading.leader.filter(|_| contact), term: leading.term }
+        Quorum {
+            fresh,
+            contact,
+            stale_ms,
+            leader: leading.leader.filter(|_| contact),
+            term: leading.term,
+        }
     }
 
     /// How long ago a majority was heard; since the start, if it never was.
@@ -379,7 +416,8 @@ impl Consensus {
         age.max(if heard.is_zero() { self.lease() } else { Duration::ZERO })
     }
 
-    /// Whether there has been no contact to a majority for so long that waiting for an election would be in vain.
+    /// Whether there has been no contact to a majority for so long that waiting for an election
+    /// would be in vain.
     fn is_lost(&self) -> bool {
         self.quorum_age(self.0.group.leading()) > self.patience()
     }
@@ -416,7 +454,12 @@ impl Consensus {
         };
         let voters = state.voters.iter().map(|id| member(id, true));
         let members = voters.chain(state.learners.iter().map(|id| member(id, false))).collect();
-        RaftStatus { quorum: self.quorum(), members, last_log: state.last_log, applied: state.applied }
+        RaftStatus {
+            quorum: self.quorum(),
+            members,
+            last_log: state.last_log,
+            applied: state.applied,
+        }
     }
 
     /// The truth's time: the newest applied entry's, carried on by this machine's monotonic clock.
@@ -427,8 +470,8 @@ impl Consensus {
         stamper.estimate(now)
     }
 
-    /// Before its first stamp a leader whose time has not been set hears a majority's clocks; bounded, so that a master whose
-    /// peers cannot be probed goes on from what its disk says.
+    /// Before its first stamp a leader whose time has not been set hears a majority's clocks;
+    /// bounded, so that a master whose peers cannot be probed goes on from what its disk says.
     async fn settle_clock(&self) {
         for _ in 0..CLOCK_SETTLE_POLLS {
             if self.0.stamper.lock().is_told() {
@@ -443,8 +486,8 @@ impl Consensus {
         self.0.stamper.lock().settle();
     }
 
-    /// Whether the clocks of a majority, this master's included, are known. A master that knows no voters yet waits for
-    /// their leader's time.
+    /// Whether the clocks of a majority, this master's included, are known. A master that knows no
+    /// voters yet waits for their leader's time.
     fn hears_majority(&self) -> bool {
         let voters = self.0.group.leader_state().voters.len();
         let probes = self.0.probes.lock();
@@ -482,8 +525,8 @@ impl Consensus {
         self.0.probes.lock().retain(|id, _| masters.contains(id));
     }
 
-    /// Moves logical time toward the median of the clocks that were probed; not before a majority was heard, because alone a
-    /// wrong clock would be the median. Called by the probing duty.
+    /// Moves logical time toward the median of the clocks that were probed; not before a majority
+    /// was heard, because alone a wrong clock would be the median. Called by the probing duty.
     pub fn handle_clocks(&self) {
         if !self.hears_majority() {
             return;
@@ -491,8 +534,12 @@ impl Consensus {
         let now = self.0.clock.monotonic();
         let now_micros = cast::saturating::<i128>(now.as_micros());
         let probes = self.0.probes.lock();
-        let others = probes.values().filter(|probed| probed.reachable).filter_map(|probed| probed.wall_less_monotonic);
-        let mut clocks: Vec<u64> = others.filter_map(|offset| u64::try_from(offset + now_micros).ok()).collect();
+        let others = probes
+            .values()
+            .filter(|probed| probed.reachable)
+            .filter_map(|probed| probed.wall_less_monotonic);
+        let mut clocks: Vec<u64> =
+            others.filter_map(|offset| u64::try_from(offset + now_micros).ok()).collect();
         drop(probes);
         clocks.push(self.0.clock.wall_unix_micros());
         if let Some(median) = median(clocks) {
@@ -505,8 +552,8 @@ impl Consensus {
         &self.0.clock
     }
 
-    /// Sleeps until this master's clock shows the next multiple of `period`: at most that long. Periodic duties wait like this, so
-    /// that one wake-up serves all that are due.
+    /// Sleeps until this master's clock shows the next multiple of `period`: at most that long.
+    /// Periodic duties wait like this, so that one wake-up serves all that are due.
     pub async fn next_period(&self, period: Duration) {
         crate::period::next(&*self.0.clock, period).await;
     }

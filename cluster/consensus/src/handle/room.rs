@@ -1,4 +1,5 @@
-//! The disk space that decides which proposals a leader accepts: cached, not computed for every proposal.
+//! The disk space that decides which proposals a leader accepts: cached, not computed for every
+//! proposal.
 
 use super::Consensus;
 use crate::mesh::message::ProposeRefusal;
@@ -34,7 +35,9 @@ impl Consensus {
         let mut known = self.0.room.lock();
         // This master's own is at hand; it is the others' that take time.
         match known.0 {
-            Some((level, at)) if now.saturating_sub(at) < LEVEL_COUNTS => level.max(self.space().level()),
+            Some((level, at)) if now.saturating_sub(at) < LEVEL_COUNTS => {
+                level.max(self.space().level())
+            }
             _ => {
                 let level = self.deciding_room().level();
                 known.0 = Some((level, now));

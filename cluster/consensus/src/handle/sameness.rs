@@ -1,4 +1,5 @@
-//! What this master knows of whether the masters' states are the same: its own hashes, and those that the others told.
+//! What this master knows of whether the masters' states are the same: its own hashes, and those
+//! that the others told.
 
 use super::Consensus;
 use saltern_store::Check;
@@ -7,10 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 impl Consensus {
-    /// The hash of this master's state at some of its newest entries, as a probe is answered with: at once, and without any while
-    /// entries are being applied.
+    /// The hash of this master's state at some of its newest entries, as a probe is answered with:
+    /// at once, and without any while entries are being applied.
     pub fn own_checks(&self) -> Vec<(u64, u64)> {
-        self.tables().checks_at_once().unwrap_or_default().into_iter().map(|check| (check.index, check.hash)).collect()
+        self.tables()
+            .checks_at_once()
+            .unwrap_or_default()
+            .into_iter()
+            .map(|check| (check.index, check.hash))
+            .collect()
     }
 
     /// What every other master that answered its last probe said of its own.

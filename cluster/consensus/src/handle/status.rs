@@ -9,7 +9,8 @@ use saltern_wire::{LogicalTime, MasterId};
 /// Contact to a majority, as this master knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
-    /// Whether there was contact within the lease, and this master is known to have caught up since it began.
+    /// Whether there was contact within the lease, and this master is known to have caught up since
+    /// it began.
     pub fresh: bool,
     /// Whether there was contact within the lease.
     pub contact: bool,
@@ -28,7 +29,8 @@ pub struct RaftMember {
     pub id: MasterId,
     /// Whether it votes.
     pub voter: bool,
-    /// Newest index it is known to have: exact at the leader, its applied index as last probed elsewhere.
+    /// Newest index it is known to have: exact at the leader, its applied index as last probed
+    /// elsewhere.
     pub last_log: Option<u64>,
     /// Whether it answered the last probe.
     pub reachable: bool,

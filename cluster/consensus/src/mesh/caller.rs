@@ -1,5 +1,5 @@
-//! Calls to one master over one channel: many at a time on one connection, dialled when first needed and dropped when it
-//! is silent for as long as a call may take.
+//! Calls to one master over one channel: many at a time on one connection, dialled when first
+//! needed and dropped when it is silent for as long as a call may take.
 
 use crate::mesh::message::{Channel, Numbered, Request, Response};
 use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
@@ -10,8 +10,8 @@ use saltern_wire::cast;
 use saltern_wire::io::{Link, LinkReceiver, LinkSender};
 use saltern_wire::limits::PEER_MESSAGE_BYTES_MAX;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -21,7 +21,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Questions that may wait to be sent on one connection. More means that the peer does not read.
 const QUEUE_MAX: usize = 4096;
 
-/// The silence after which a connection is dropped: two round trips at the highest latency that a profile allows, plus a margin.
+/// The silence after which a connection is dropped: two round trips at the highest latency that a
+/// profile allows, plus a margin.
 const SILENT_MS_MAX: u64 = 600;
 
 /// Asks one master over one channel.
@@ -31,8 +32,9 @@ pub struct Caller {
     slot: tokio::sync::Mutex<Slot>,
 }
 
-/// The connection, and the dialling of the next one. Dialling goes on while no caller waits for it: over a slow link it takes
-/// longer than a heartbeat may, and would never come to an end if every heartbeat began it anew.
+/// The connection, and the dialling of the next one. Dialling goes on while no caller waits for it:
+/// over a slow link it takes longer than a heartbeat may, and would never come to an end if every
+/// heartbeat began it anew.
 #[derive(Default)]
 struct Slot {
     connection: Option<Arc<Connection>>,
@@ -63,7 +65,12 @@ impl Caller {
     }
 
     /// Asks and waits for the reply, at most `within` for dialling and reply together.
-    pub async fn ask(&self, mesh: &Arc<Mesh>, request: &Request, within: Duration) -> Result<Response, MeshError> {
+    pub async fn ask(
+        &self,
+        mesh: &Arc<Mesh>,
+        request: &Request,
+        within: Duration,
+    ) -> Result<Response, MeshError> {
         let deadline = tokio::time::sleep(within);
         tokio::pin!(deadline);
         let connection = tokio::select! {
@@ -73,7 +80,9 @@ impl Caller {
         let number = connection.next.fetch_add(1, Ordering::Relaxed);
         let deadline_ms = u64::try_from(within.as_millis()).ok();
         let body = saltern_wire::encode(&Numbered { number, deadline_ms, body: request.clone() });
-        let reply = connection.expect(number).ok_or_else(|| self.unreachable("the connection was just closed"))?;
+        let reply = connection
+            .expect(number)
+            .ok_or_else(|| self.unreachable("the connection was just closed"))?;
         let heard_before = connection.heard.load(Ordering::Relaxed);
         if connection.outgoing.try_send(body.into()).is_err() {
             connection.forget(number);
@@ -84,9 +93,10 @@ impl Caller {
             reply = reply => reply.map_err(|_| unanswered("the connection closed".into())),
             () = &mut deadline => {
                 connection.forget(number);
-                // Nothing at all came back in the time of a whole call: frozen, or cut off without a reset. TCP would go on
-                // for minutes; a new connection finds out at once when the peer is back. One short call says nothing,
-                // because the round trip may be longer than it.
+                // Nothing at all came back in the time of a whole call: frozen, or cut off without
+                // a reset. TCP would go on for minutes; a new connection finds out at once when the
+                // peer is back. One short call says nothing, because the round trip may be longer
+                // than it.
                 if connection.heard.load(Ordering::Relaxed) == heard_before {
                     let waited = cast::millis(within);
                     if connection.silent_ms.fetch_add(waited, Ordering::Relaxed).saturating_add(waited) >= SILENT_MS_MAX {
@@ -98,9 +108,15 @@ impl Caller {
         }
     }
 
-    async fn connected(&self, mesh: &Arc<Mesh>, within: Duration) -> Result<Arc<Connection>, MeshError> {
+    async fn connected(
+        &self,
+        mesh: &Arc<Mesh>,
+        within: Duration,
+    ) -> Result<Arc<Connection>, MeshError> {
         let mut slot = self.slot.lock().await;
-        if let Some(connection) = slot.connection.as_ref().filter(|connection| !connection.closed.is_cancelled()) {
+        if let Some(connection) =
+            slot.connection.as_ref().filter(|connection| !connection.closed.is_cancelled())
+        {
             return Ok(Arc::clone(connection));
         }
         slot.connection = None;
@@ -114,7 +130,9 @@ impl Caller {
         });
         let dialled = dialling.await;
         slot.dialling = None;
-        let link = dialled.unwrap_or_else(|error| Err(self.unreachable(&format!("dialling ended early: {error}"))))?;
+        let link = dialled.unwrap_or_else(|error| {
+            Err(self.unreachable(&format!("dialling ended early: {error}")))
+        })?;
         let connection = Connection::start(link, &place);
         slot.connection = Some(Arc::clone(&connection));
         Ok(connection)
@@ -126,7 +144,8 @@ impl Caller {
 }
 
 impl Connection {
-    /// Starts the connection's two tasks at `place`. They end when it closes; dropping the last handle closes it.
+    /// Starts the connection's two tasks at `place`. They end when it closes; dropping the last
+    /// handle closes it.
     fn start(link: Link, place: &Handle) -> Arc<Self> {
         let (outgoing, queue) = mpsc::channel(QUEUE_MAX);
         let closed = CancellationToken::new();
@@ -175,7 +194,11 @@ impl Connection {
     }
 }
 
-async fn send_all(mut sender: Box<dyn LinkSender>, mut queue: mpsc::Receiver<Bytes>, closed: CancellationToken) {
+async fn send_all(
+    mut sender: Box<dyn LinkSender>,
+    mut queue: mpsc::Receiver<Bytes>,
+    closed: CancellationToken,
+) {
     let work = async {
         while let Some(message) = queue.recv().await {
             if sender.send(message).await.is_err() {
@@ -201,7 +224,10 @@ async fn receive_all(
         };
         let Ok(message) = message else { break };
         let Some(connection) = connection.upgrade() else { return };
-        match saltern_wire::codec::decode_bounded::<Numbered<Response>>(&message, PEER_MESSAGE_BYTES_MAX) {
+        match saltern_wire::codec::decode_bounded::<Numbered<Response>>(
+            &message,
+            PEER_MESSAGE_BYTES_MAX,
+        ) {
             Ok(reply) => connection.deliver(reply),
             Err(error) => {
                 tracing::warn!(%error, "a master sent a reply that cannot be read; closing the connection");

@@ -19,14 +19,16 @@ pub struct FilesRequest {
 pub enum FilesCall {
     /// Which revisions are on your disk? Replied by [`FilesReply::Inventory`].
     Inventory,
-    /// Fetch this revision: it is about to be proposed. Replied by [`FilesReply::Held`] or [`FilesReply::Working`].
+    /// Fetch this revision: it is about to be proposed. Replied by [`FilesReply::Held`] or
+    /// [`FilesReply::Working`].
     Offer {
         /// The revision.
         commit: ObjectId,
         /// Keep it until the log has passed this time, even if no entry names it.
         until: LogicalTime,
     },
-    /// Make a pack, in the place of my last one. Replied as a [`FilesCall::Read`] at offset 0 is; harmless to repeat.
+    /// Make a pack, in the place of my last one. Replied as a [`FilesCall::Read`] at offset 0 is;
+    /// harmless to repeat.
     Pack {
         /// Drawn by the asker: two packs of the same revisions may differ.
         transfer: u64,

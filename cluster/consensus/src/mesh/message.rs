@@ -1,4 +1,5 @@
-//! What masters say to each other. Raft's messages travel packed by [`crate::raft::types::pack`]: this file need not know them.
+//! What masters say to each other. Raft's messages travel packed by [`crate::raft::types::pack`]:
+//! this file need not know them.
 
 use crate::mesh::latency::Latency;
 use crate::mesh::presence::Dispatch;
@@ -13,7 +14,7 @@ use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharin
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
 use saltern_wire::master::MasterList;
 use saltern_wire::profile::Profile;
-use saltern_wire::{LogicalTime, MasterId, Ordinal, LogIndex};
+use saltern_wire::{LogIndex, LogicalTime, MasterId, Ordinal};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -59,7 +60,8 @@ const HELLO_VERSION: u8 = 1;
 pub struct Numbered<T> {
     /// Unique within the connection.
     pub number: u64,
-    /// How long the asker waits, in milliseconds: a question that waited longer for its turn is dropped. Absent in replies.
+    /// How long the asker waits, in milliseconds: a question that waited longer for its turn is
+    /// dropped. Absent in replies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
     /// The question or reply.
@@ -94,12 +96,14 @@ pub enum Request {
     Probe,
     /// Sessions of the asking master.
     Presence(crate::mesh::presence::PresenceUpdate),
-    /// The asking master's data cannot be trusted: it takes part no more. What was found, for people.
+    /// The asking master's data cannot be trusted: it takes part no more. What was found, for
+    /// people.
     Quarantined(String),
     /// The asking master lost its data and wants to come back under a fresh id.
     Rejoin(Box<RejoinRequest>),
-    /// Has the leader ever sent entries to this master, or is it more than a joiner? Asked by a master whose data directory holds
-    /// nothing, before it takes any part. Passed on to the leader; replied by [`Response::Known`].
+    /// Has the leader ever sent entries to this master, or is it more than a joiner? Asked by a
+    /// master whose data directory holds nothing, before it takes any part. Passed on to the
+    /// leader; replied by [`Response::Known`].
     Known {
         /// Which master.
         master: MasterId,
@@ -109,34 +113,39 @@ pub enum Request {
         /// To whom; the leader chooses if no master is named.
         to: Option<MasterId>,
     },
-    /// Keep this state secret: it is about to be in force. Asked by the leader; replied by [`Response::Done`] once on disk.
-    /// Refused unless it is the secret that the log has committed to.
+    /// Keep this state secret: it is about to be in force. Asked by the leader; replied by
+    /// [`Response::Done`] once on disk. Refused unless it is the secret that the log has committed
+    /// to.
     KeepSecret {
         /// Its number.
         epoch: u64,
         /// The secret.
         secret: Hidden,
     },
-    /// Gives the state secret in force to a master that missed it. Replied by [`Response::StateSecret`].
+    /// Gives the state secret in force to a master that missed it. Replied by
+    /// [`Response::StateSecret`].
     StateSecret,
     /// Begins a signature with the CA's key. Replied by [`Response::SignatureBegun`].
     BeginSignature,
-    /// The asked master's part of a signature that the asker began with it. Replied by [`Response::SignaturePart`].
+    /// The asked master's part of a signature that the asker began with it. Replied by
+    /// [`Response::SignaturePart`].
     FinishSignature(Box<Finish>),
-    /// Asks a dealer for its commitment to a sharing that the leader is about to propose. Replied by [`Response::DealerCommitment`].
+    /// Asks a dealer for its commitment to a sharing that the leader is about to propose. Replied
+    /// by [`Response::DealerCommitment`].
     CommitToSharing {
         /// The number of the sharing in force, whose shares are to be dealt.
         from: u64,
         /// The new sharing.
         sharing: Sharing,
     },
-    /// Gather your share of this sharing of the CA's key. Asked by the leader; replied by [`Response::ShareFormed`] or
-    /// [`Response::DealersFailed`].
+    /// Gather your share of this sharing of the CA's key. Asked by the leader; replied by
+    /// [`Response::ShareFormed`] or [`Response::DealersFailed`].
     FormShare {
         /// Which sharing.
         number: u64,
     },
-    /// What the asked master deals to the asking one in this sharing of the CA's key. Replied by [`Response::Part`].
+    /// What the asked master deals to the asking one in this sharing of the CA's key. Replied by
+    /// [`Response::Part`].
     DealPart {
         /// Which sharing.
         number: u64,
@@ -145,7 +154,8 @@ pub enum Request {
     Files(crate::mesh::files::FilesRequest),
     /// Replied by [`Response::PillarSettings`].
     PillarSettings,
-    /// Asks minions that are attached to the asked master to move. Replied by [`Response::Dispatched`].
+    /// Asks minions that are attached to the asked master to move. Replied by
+    /// [`Response::Dispatched`].
     Dispatch {
         /// Which, by their numbers.
         minions: Vec<Ordinal>,
@@ -154,8 +164,8 @@ pub enum Request {
     },
 }
 
-/// How a master that lost its data wants to come back. Who it was is what its connection proved; that its fresh key is its own
-/// is what the signature proves.
+/// How a master that lost its data wants to come back. Who it was is what its connection proved;
+/// that its fresh key is its own is what the signature proves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejoinRequest {
     /// The master, with its fresh key.
@@ -165,7 +175,8 @@ pub struct RejoinRequest {
 }
 
 impl RejoinRequest {
-    /// Of the master that was `gone`, signed with its fresh `identity`, whose public half `joiner` names.
+    /// Of the master that was `gone`, signed with its fresh `identity`, whose public half `joiner`
+    /// names.
     pub fn new(gone: MasterId, joiner: Joiner, identity: &Identity) -> Self {
         let signature = identity.sign(REJOIN_CONTEXT, &Self::statement(gone, &joiner));
         Self { joiner, signature }
@@ -274,7 +285,8 @@ pub enum Response {
         /// The number of the state secret in force, if it holds that one.
         #[serde(default)]
         secret: Option<u64>,
-        /// The number of the sharing of the CA's key in force, if it should hold a share of that and does not.
+        /// The number of the sharing of the CA's key in force, if it should hold a share of that
+        /// and does not.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost_share: Option<u64>,
         /// The cluster settings that its configuration sets.
@@ -285,7 +297,8 @@ pub enum Response {
     Presence(crate::mesh::presence::Heard),
     /// Answer to a wish to rejoin.
     Rejoined(Result<Granted, ApiError>),
-    /// Whether the cluster counts on what the master in question holds; `None` if there is no leader to say so.
+    /// Whether the cluster counts on what the master in question holds; `None` if there is no
+    /// leader to say so.
     Known(Option<bool>),
     /// Who is going to lead, or why no other master can.
     HandingOver(Result<MasterId, String>),

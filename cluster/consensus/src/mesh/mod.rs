@@ -9,11 +9,12 @@
 //!                      · Bulk (proposals that carry what minions sent)
 //! ```
 //!
-//! Each channel is a connection of its own, so that a snapshot or a burst of proposals never stands before a heartbeat, nor returns
-//! before a revocation.
-//! Who is at the other end is what the transport proved ([`MeshTransport`]); messages never name their sender.
+//! Each channel is a connection of its own, so that a snapshot or a burst of proposals never stands
+//! before a heartbeat, nor returns before a revocation. Who is at the other end is what the
+//! transport proved ([`MeshTransport`]); messages never name their sender.
 //!
-//! **It refuses** to retry: a call has one deadline and one outcome, and the caller knows whether repeating is harmless.
+//! **It refuses** to retry: a call has one deadline and one outcome, and the caller knows whether
+//! repeating is harmless.
 
 pub mod caller;
 pub mod files;
@@ -34,8 +35,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How long dialling may take at least. TCP's and TLS's handshakes are two round trips; the longest that a profile bears are
-/// 250 ms each, and a processor's share comes on top. Longer would be felt when a link that was cut comes back.
+/// How long dialling may take at least. TCP's and TLS's handshakes are two round trips; the longest
+/// that a profile bears are 250 ms each, and a processor's share comes on top. Longer would be felt
+/// when a link that was cut comes back.
 pub const DIAL_WITHIN: Duration = Duration::from_millis(700);
 
 /// How masters reach each other: TLS over TCP in production, simulated TCP in the simulation.
@@ -50,7 +52,8 @@ pub trait MeshTransport: Send + Sync + 'static {
 /// Accepts links from masters of the same cluster.
 #[async_trait::async_trait]
 pub trait MeshListener: Send + 'static {
-    /// The next link and who is at its other end. Cancel safe. An error means that the listener is gone.
+    /// The next link and who is at its other end. Cancel safe. An error means that the listener is
+    /// gone.
     async fn accept(&mut self) -> Result<(MasterId, Link), TransportError>;
 }
 
@@ -120,31 +123,43 @@ impl Mesh {
         }
     }
 
-    /// Takes the masters' addresses from a master list. Links to masters that moved or left are dropped, and opened anew if need be.
+    /// Takes the masters' addresses from a master list. Links to masters that moved or left are
+    /// dropped, and opened anew if need be.
     pub fn learn(&self, master_list: &MasterList) {
-        let fresh: BTreeMap<_, _> =
-            master_list.masters.iter().map(|master| (master.id, master.endpoints.mesh.clone())).collect();
+        let fresh: BTreeMap<_, _> = master_list
+            .masters
+            .iter()
+            .map(|master| (master.id, master.endpoints.mesh.clone()))
+            .collect();
         let mut addresses = self.addresses.lock();
         let mut callers = self.callers.lock();
         callers.retain(|(id, _), _| fresh.get(id) == addresses.get(id));
         let before = std::mem::replace(&mut *addresses, fresh);
-        // A master that left the master list may stay in the group for a moment, and its share of the CA's key is needed.
+        // A master that left the master list may stay in the group for a moment, and its share of
+        // the CA's key is needed.
         let gone = before.into_iter().filter(|(id, _)| !addresses.contains_key(id));
         self.members.lock().extend(gone);
     }
 
-    /// Takes a member's address from the group's log. The master list's address, where there is one, goes first.
+    /// Takes a member's address from the group's log. The master list's address, where there is
+    /// one, goes first.
     pub fn learn_member(&self, master: MasterId, address: Address) {
         self.members.lock().insert(master, address);
     }
 
-    /// The masters of the master list. A member of the group may be missing here, and is reached all the same.
+    /// The masters of the master list. A member of the group may be missing here, and is reached
+    /// all the same.
     pub fn listed(&self) -> BTreeSet<MasterId> {
         self.addresses.lock().keys().copied().collect()
     }
 
     /// Opens a link of its own, for a stream.
-    pub async fn open(&self, to: MasterId, channel: Channel, within: Duration) -> Result<Link, MeshError> {
+    pub async fn open(
+        &self,
+        to: MasterId,
+        channel: Channel,
+        within: Duration,
+    ) -> Result<Link, MeshError> {
         let address = self.address(to)?;
         let unreachable = |cause: String| MeshError::Unreachable { to, cause };
         let dial = async {
@@ -155,7 +170,9 @@ impl Mesh {
         match tokio::time::timeout(within, dial).await {
             Ok(Ok(link)) => Ok(link),
             Ok(Err(error)) => Err(unreachable(error.to_string())),
-            Err(_) => Err(unreachable(format!("{address} did not accept a connection within {within:?}"))),
+            Err(_) => {
+                Err(unreachable(format!("{address} did not accept a connection within {within:?}")))
+            }
         }
     }
 
@@ -170,7 +187,9 @@ impl Mesh {
         let caller = {
             self.address(to)?;
             let mut callers = self.callers.lock();
-            Arc::clone(callers.entry((to, channel)).or_insert_with(|| Arc::new(Caller::new(to, channel))))
+            Arc::clone(
+                callers.entry((to, channel)).or_insert_with(|| Arc::new(Caller::new(to, channel))),
+            )
         };
         caller.ask(self, request, within).await
     }

@@ -15,7 +15,8 @@ pub struct Seat {
     pub since: LogicalTime,
     /// Its program version.
     pub version: String,
-    /// The shortest of its last few round trips to that master, in microseconds, once it has measured one.
+    /// The shortest of its last few round trips to that master, in microseconds, once it has
+    /// measured one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
     /// What its agent says of itself.

@@ -15,8 +15,8 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 /// Questions of one connection that are served at the same time. Further ones wait on the wire.
 const IN_FLIGHT_MAX: usize = 256;
 
-/// How often it is looked whether the other end of a link is still one of the cluster. Each question is held against that
-/// as well.
+/// How often it is looked whether the other end of a link is still one of the cluster. Each
+/// question is held against that as well.
 const EXPELLED_EVERY: Duration = Duration::from_secs(1);
 
 /// Masters that are told at one time that they were removed; they ask again.
@@ -39,10 +39,11 @@ pub enum Unfit {
 pub trait MeshService: Send + Sync + 'static {
     /// Whether links from `master` are served at all (it is in the master list).
     fn admits(&self, master: MasterId) -> bool;
-    /// Whether a master that is not admitted (any more) may still ask to rejoin: its answer to an earlier wish was lost.
+    /// Whether a master that is not admitted (any more) may still ask to rejoin: its answer to an
+    /// earlier wish was lost.
     fn hears_out(&self, master: MasterId) -> bool;
-    /// What a master that is not admitted is told instead of an answer: the master list that does not name it. `None` if there is
-    /// nothing to show.
+    /// What a master that is not admitted is told instead of an answer: the master list that does
+    /// not name it. `None` if there is nothing to show.
     fn expelled(&self, master: MasterId) -> Option<Response>;
     /// Answers one question.
     async fn answer(&self, from: MasterId, request: Request) -> Response;
@@ -54,8 +55,9 @@ pub trait MeshService: Send + Sync + 'static {
     fn note_refused(&self, from: MasterId, why: Unfit);
 }
 
-/// Listens on `bind` and serves until `stop`: appends and votes where this is called, everything else on the runtime `answer_on`, if
-/// there is one, so that no heartbeat waits behind it. An error means that the address cannot be used.
+/// Listens on `bind` and serves until `stop`: appends and votes where this is called, everything
+/// else on the runtime `answer_on`, if there is one, so that no heartbeat waits behind it. An error
+/// means that the address cannot be used.
 pub async fn serve(
     transport: &dyn MeshTransport,
     bind: &Address,
@@ -89,7 +91,8 @@ async fn accept_all(
                 let service = Arc::clone(&service);
                 let look = Arc::clone(&look);
                 let stop = stop.clone();
-                let elsewhere = answer_on.clone().map(|runtime| Elsewhere { runtime, tasks: tasks.clone() });
+                let elsewhere =
+                    answer_on.clone().map(|runtime| Elsewhere { runtime, tasks: tasks.clone() });
                 tasks.spawn(async move {
                     tokio::select! {
                         () = serve_link(from, link, Arc::clone(&service), elsewhere) => {}
@@ -104,7 +107,9 @@ async fn accept_all(
             Ok((from, link)) => {
                 service.note_refused(from, Unfit::Stranger);
                 tracing::warn!(%from, peer = link.peer, "refused a master that is not in the master list");
-                if let (Ok(place), Some(word)) = (Arc::clone(&farewells).try_acquire_owned(), service.expelled(from)) {
+                if let (Ok(place), Some(word)) =
+                    (Arc::clone(&farewells).try_acquire_owned(), service.expelled(from))
+                {
                     let stop = stop.clone();
                     tasks.spawn(async move {
                         tokio::select! {
@@ -123,7 +128,8 @@ async fn accept_all(
     }
 }
 
-/// Answers the first question of a master that was removed by the proof that it was, so that it can end.
+/// Answers the first question of a master that was removed by the proof that it was, so that it can
+/// end.
 async fn say_farewell(mut link: Link, word: Response) {
     let answer = async {
         let hello = link.receiver.recv().await.ok()?;
@@ -132,7 +138,11 @@ async fn say_farewell(mut link: Link, word: Response) {
             return None;
         }
         let question = link.receiver.recv().await.ok()?;
-        let asked = saltern_wire::codec::decode_bounded::<Numbered<Request>>(&question, PEER_MESSAGE_BYTES_MAX).ok()?;
+        let asked = saltern_wire::codec::decode_bounded::<Numbered<Request>>(
+            &question,
+            PEER_MESSAGE_BYTES_MAX,
+        )
+        .ok()?;
         let reply = Numbered { number: asked.number, deadline_ms: None, body: word };
         link.sender.send(saltern_wire::encode(&reply).into()).await.ok()?;
         // The peer closes the link once it has read this; closing it first might cost the answer.
@@ -148,7 +158,12 @@ struct Elsewhere {
     tasks: TaskTracker,
 }
 
-async fn serve_link(from: MasterId, mut link: Link, service: Arc<dyn MeshService>, elsewhere: Option<Elsewhere>) {
+async fn serve_link(
+    from: MasterId,
+    mut link: Link,
+    service: Arc<dyn MeshService>,
+    elsewhere: Option<Elsewhere>,
+) {
     let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let hello = tokio::time::timeout(patience, link.receiver.recv()).await;
     let Ok(Ok(hello)) = hello else { return };
@@ -166,7 +181,9 @@ async fn serve_link(from: MasterId, mut link: Link, service: Arc<dyn MeshService
                 None => answering.await,
             }
         }
-        None => tracing::warn!(%from, "a master speaks another version of the mesh; upgrade the older one"),
+        None => {
+            tracing::warn!(%from, "a master speaks another version of the mesh; upgrade the older one")
+        }
     }
 }
 
@@ -187,7 +204,12 @@ async fn expelled(from: MasterId, service: &dyn MeshService, look: &Notify) {
 
 /// Answers the questions of one connection, several at a time, until it closes.
 /// What is neither Raft's nor a probe is answered on the runtime `others`, if there is one.
-async fn answer_all(from: MasterId, link: Link, service: Arc<dyn MeshService>, others: Option<Handle>) {
+async fn answer_all(
+    from: MasterId,
+    link: Link,
+    service: Arc<dyn MeshService>,
+    others: Option<Handle>,
+) {
     let Link { mut sender, mut receiver, .. } = link;
     let (replies, mut queue) = mpsc::channel::<bytes::Bytes>(IN_FLIGHT_MAX);
     let send = async move {
@@ -201,7 +223,10 @@ async fn answer_all(from: MasterId, link: Link, service: Arc<dyn MeshService>, o
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         let answers = TaskTracker::new();
         while let Ok(message) = receiver.recv().await {
-            let asked = saltern_wire::codec::decode_bounded::<Numbered<Request>>(&message, PEER_MESSAGE_BYTES_MAX);
+            let asked = saltern_wire::codec::decode_bounded::<Numbered<Request>>(
+                &message,
+                PEER_MESSAGE_BYTES_MAX,
+            );
             let Numbered { number, deadline_ms, body } = match asked {
                 Ok(asked) => asked,
                 Err(error) => {
@@ -214,25 +239,34 @@ async fn answer_all(from: MasterId, link: Link, service: Arc<dyn MeshService>, o
                 return;
             }
             let within = Duration::from_millis(deadline_ms.unwrap_or(u64::MAX)).min(WAIT_MAX);
-            let permit = match tokio::time::timeout(within, Arc::clone(&permits).acquire_owned()).await {
-                Ok(Ok(permit)) => permit,
-                Ok(Err(_)) => return,
-                Err(_) => {
-                    // The caller's deadline has passed and nothing was done, so the caller may report a definite failure.
-                    service.note_expired();
-                    let late = Response::Failed("the request was still queued when its deadline passed".into());
-                    let late = Numbered { number, deadline_ms: None, body: late };
-                    let _ = replies.try_send(saltern_wire::encode(&late).into());
-                    continue;
-                }
-            };
+            let permit =
+                match tokio::time::timeout(within, Arc::clone(&permits).acquire_owned()).await {
+                    Ok(Ok(permit)) => permit,
+                    Ok(Err(_)) => return,
+                    Err(_) => {
+                        // The caller's deadline has passed and nothing was done, so the caller may
+                        // report a definite failure.
+                        service.note_expired();
+                        let late = Response::Failed(
+                            "the request was still queued when its deadline passed".into(),
+                        );
+                        let late = Numbered { number, deadline_ms: None, body: late };
+                        let _ = replies.try_send(saltern_wire::encode(&late).into());
+                        continue;
+                    }
+                };
             let service = Arc::clone(&service);
             let replies = replies.clone();
             // A probe is there to tell how long a heartbeat takes.
-            let others = others.as_ref().filter(|_| !matches!(body, Request::Raft(_) | Request::Probe));
+            let others =
+                others.as_ref().filter(|_| !matches!(body, Request::Raft(_) | Request::Probe));
             let answer = async move {
                 let body: Response = service.answer(from, body).await;
-                let _ = replies.send(saltern_wire::encode(&Numbered { number, deadline_ms: None, body }).into()).await;
+                let _ = replies
+                    .send(
+                        saltern_wire::encode(&Numbered { number, deadline_ms: None, body }).into(),
+                    )
+                    .await;
                 drop(permit);
             };
             match others {

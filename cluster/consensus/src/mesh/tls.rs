@@ -1,7 +1,8 @@
 //! The mesh over TCP and mutual TLS 1.3, in length-delimited messages.
 //!
-//! Both sides show a certificate of the cluster CA, which names the master it was issued to; a dialler refuses an answer
-//! from any master but the one it meant. Certificates: [`crate::pki`]. A master with an `interface` of its own dials from it.
+//! Both sides show a certificate of the cluster CA, which names the master it was issued to; a
+//! dialler refuses an answer from any master but the one it meant. Certificates: [`crate::pki`]. A
+//! master with an `interface` of its own dials from it.
 
 use crate::admission::connections::{ConnectionLimiter, LimiterConfig};
 use crate::mesh::{MeshListener, MeshTransport};
@@ -26,8 +27,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Connections in their TLS handshake at one time. Masters are few, and theirs takes milliseconds.
 const HANDSHAKES_MAX: usize = 64;
 
-/// Connections of one address in their TLS handshake at one time: a master dials one per kind of traffic, and several
-/// masters of a test live at one address.
+/// Connections of one address in their TLS handshake at one time: a master dials one per kind of
+/// traffic, and several masters of a test live at one address.
 const HANDSHAKES_PER_ADDRESS_MAX: usize = 32;
 
 /// How long written bytes may stay unacknowledged before the kernel gives the connection up.
@@ -45,7 +46,8 @@ pub struct TlsMesh {
 }
 
 /// Reads the master's number from the certificate that a peer proved to own.
-pub type Identify = Arc<dyn Fn(&rustls::pki_types::CertificateDer<'_>) -> Option<MasterId> + Send + Sync>;
+pub type Identify =
+    Arc<dyn Fn(&rustls::pki_types::CertificateDer<'_>) -> Option<MasterId> + Send + Sync>;
 
 /// The name in a master's certificate.
 pub type NameOf = Arc<dyn Fn(MasterId) -> String + Send + Sync>;
@@ -78,8 +80,8 @@ impl TlsMesh {
         self
     }
 
-    /// The same, dialling from `interface`: on a host with several addresses the others see the one it was told to use. A
-    /// wildcard leaves the choice to the system.
+    /// The same, dialling from `interface`: on a host with several addresses the others see the one
+    /// it was told to use. A wildcard leaves the choice to the system.
     pub fn from_interface(mut self, interface: IpAddr) -> Self {
         self.source = (!interface.is_unspecified()).then_some(interface);
         self
@@ -87,7 +89,9 @@ impl TlsMesh {
 
     /// Connects from the source address to the first address of that family which answers.
     async fn connect(&self, address: &Address) -> std::io::Result<TcpStream> {
-        let Some(source) = self.source else { return TcpStream::connect((address.host(), address.port())).await };
+        let Some(source) = self.source else {
+            return TcpStream::connect((address.host(), address.port())).await;
+        };
         let mut failed = None;
         for to in tokio::net::lookup_host((address.host(), address.port())).await? {
             let socket = match (source, to) {
@@ -104,7 +108,8 @@ impl TlsMesh {
                 Err(error) => failed = Some(error),
             }
         }
-        let none = || std::io::Error::other(format!("{address} has no address that {source} can reach"));
+        let none =
+            || std::io::Error::other(format!("{address} has no address that {source} can reach"));
         Err(failed.unwrap_or_else(none))
     }
 }
@@ -116,8 +121,10 @@ impl MeshTransport for TlsMesh {
         let closed = |cause: String| TransportError::Closed { peer: peer.clone(), cause };
         let stream = self.connect(address).await.map_err(|error| closed(error.to_string()))?;
         tune(&stream, &self.congestion).map_err(|error| closed(error.to_string()))?;
-        let name = rustls::pki_types::ServerName::try_from((self.name_of)(master))
-            .map_err(|error| TransportError::Protocol { peer: peer.clone(), cause: error.to_string() })?;
+        let name =
+            rustls::pki_types::ServerName::try_from((self.name_of)(master)).map_err(|error| {
+                TransportError::Protocol { peer: peer.clone(), cause: error.to_string() }
+            })?;
         let tls = TlsConnector::from(Arc::clone(&self.client));
         let stream = tls.connect(name, stream).await.map_err(|error| closed(error.to_string()))?;
         Ok(framed(stream, peer))
@@ -142,7 +149,10 @@ struct TlsListener {
 #[async_trait::async_trait]
 impl MeshListener for TlsListener {
     async fn accept(&mut self) -> Result<(MasterId, Link), TransportError> {
-        let gone = || TransportError::Closed { peer: self.bind.to_string(), cause: "the listener stopped".into() };
+        let gone = || TransportError::Closed {
+            peer: self.bind.to_string(),
+            cause: "the listener stopped".into(),
+        };
         self.accepted.recv().await.ok_or_else(gone)
     }
 }
@@ -154,8 +164,10 @@ async fn handshake_all(
     accepted: mpsc::Sender<(MasterId, Link)>,
     stop: CancellationToken,
 ) {
-    let limiter =
-        ConnectionLimiter::new(LimiterConfig { places: HANDSHAKES_MAX, per_address: HANDSHAKES_PER_ADDRESS_MAX });
+    let limiter = ConnectionLimiter::new(LimiterConfig {
+        places: HANDSHAKES_MAX,
+        per_address: HANDSHAKES_PER_ADDRESS_MAX,
+    });
     let failed = FailedHandshakes::default();
     loop {
         let connection = tokio::select! {
@@ -193,8 +205,8 @@ async fn handshake_all(
     }
 }
 
-/// Handshakes that failed. Strangers decide how many there are, so the log hears of ever fewer of them: the first, the
-/// second, the fourth and so on.
+/// Handshakes that failed. Strangers decide how many there are, so the log hears of ever fewer of
+/// them: the first, the second, the fourth and so on.
 #[derive(Clone, Default)]
 struct FailedHandshakes(Arc<AtomicU64>);
 
@@ -207,13 +219,18 @@ impl FailedHandshakes {
     }
 }
 
-async fn handshake(mesh: &TlsMesh, stream: TcpStream, from: SocketAddr) -> Result<(MasterId, Link), String> {
+async fn handshake(
+    mesh: &TlsMesh,
+    stream: TcpStream,
+    from: SocketAddr,
+) -> Result<(MasterId, Link), String> {
     tune(&stream, &mesh.congestion).map_err(|error| error.to_string())?;
     let tls = TlsAcceptor::from(Arc::clone(&mesh.server));
     let stream = tls.accept(stream).await.map_err(|error| error.to_string())?;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let certificate = certificates.first().ok_or("it showed no certificate")?;
-    let master = (mesh.identify)(certificate).ok_or("its certificate names no master of this cluster")?;
+    let master =
+        (mesh.identify)(certificate).ok_or("its certificate names no master of this cluster")?;
     Ok((master, framed(stream, from.to_string())))
 }
 
@@ -235,11 +252,18 @@ pub fn framed<S>(stream: S, peer: String) -> Link
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let codec = || LengthDelimitedCodec::builder().max_frame_length(PEER_MESSAGE_BYTES_MAX).new_codec();
+    let codec =
+        || LengthDelimitedCodec::builder().max_frame_length(PEER_MESSAGE_BYTES_MAX).new_codec();
     let (read, write) = tokio::io::split(stream);
     Link {
-        sender: Box::new(FrameSender { sink: FramedWrite::new(write, codec()), peer: peer.clone() }),
-        receiver: Box::new(FrameReceiver { stream: FramedRead::new(read, codec()), peer: peer.clone() }),
+        sender: Box::new(FrameSender {
+            sink: FramedWrite::new(write, codec()),
+            peer: peer.clone(),
+        }),
+        receiver: Box::new(FrameReceiver {
+            stream: FramedRead::new(read, codec()),
+            peer: peer.clone(),
+        }),
         peer,
     }
 }
@@ -252,8 +276,10 @@ struct FrameSender<S> {
 #[async_trait::async_trait]
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> LinkSender for FrameSender<S> {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
-        let closed =
-            |error: std::io::Error| TransportError::Closed { peer: self.peer.clone(), cause: error.to_string() };
+        let closed = |error: std::io::Error| TransportError::Closed {
+            peer: self.peer.clone(),
+            cause: error.to_string(),
+        };
         self.sink.send(message).await.map_err(closed)
     }
 }

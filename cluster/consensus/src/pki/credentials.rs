@@ -1,4 +1,5 @@
-//! A master's identity, and what it knows before it reaches a peer: the small files in its data directory.
+//! A master's identity, and what it knows before it reaches a peer: the small files in its data
+//! directory.
 //!
 //! | file | holds |
 //! |---|---|
@@ -10,16 +11,17 @@
 //! | `master.json` | everything public: cluster, id, name, endpoints, certificate, master list. Written last |
 //! | `directory.json` | the newest master list that this master has applied, for the day on which its tables cannot be read |
 //!
-//! **Invariant.** A directory without `master.json` belongs to no master: a process that is killed half way through writing leaves a
-//! directory that counts as empty. With it, every file is there and fits the others, or [`Credentials::load`] says which does
-//! not. Files have mode 0600 and the directory 0700, which is the business of [`Disk`].
+//! **Invariant.** A directory without `master.json` belongs to no master: a process that is killed
+//! half way through writing leaves a directory that counts as empty. With it, every file is there
+//! and fits the others, or [`Credentials::load`] says which does not. Files have mode 0600 and the
+//! directory 0700, which is the business of [`Disk`].
 
 use super::ring::{Keyring, SHARES_FILE};
 use super::{PkiError, certificate_from_pem, certified_key, peer_master_id};
 use rustls::pki_types::CertificateDer;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::io::Disk;
-use saltern_wire::master::{Certificate, MasterList, Endpoints};
+use saltern_wire::master::{Certificate, Endpoints, MasterList};
 use saltern_wire::{ClusterId, MasterId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -34,13 +36,15 @@ const SECRET_FILE: &str = "state.secret";
 const CA_FILE: &str = "ca.pem";
 const TLS_FILE: &str = "tls.pem";
 
-/// The newest master list that was applied. Not part of the credentials: without it the one in [`MASTER_FILE`] has to do.
+/// The newest master list that was applied. Not part of the credentials: without it the one in
+/// [`MASTER_FILE`] has to do.
 pub const MASTER_LIST_FILE: &str = "directory.json";
 
 /// Every file that [`Credentials::store`] writes, in its order.
 pub const FILES: [&str; 5] = [IDENTITY_FILE, SECRET_FILE, CA_FILE, TLS_FILE, MASTER_FILE];
 
-/// Longest file that is read, in bytes: a master list of 32 masters written as JSON numbers stays below a fifth of it.
+/// Longest file that is read, in bytes: a master list of 32 masters written as JSON numbers stays
+/// below a fifth of it.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A master's identity, certificates and secrets.
@@ -72,13 +76,15 @@ pub struct Credentials {
     pub tls_certificate_pem: String,
     /// Its own X.509 certificate.
     pub tls_certificate: CertificateDer<'static>,
-    /// Seals secret values of the truth, as it was when the credentials were made or read. What is in force now: `ring`.
+    /// Seals secret values of the truth, as it was when the credentials were made or read. What is
+    /// in force now: `ring`.
     pub state_secret: Zeroizing<[u8; 32]>,
     /// Every state secret that this master holds.
     pub ring: Arc<Keyring>,
     /// This master's shares of the CA's key.
     pub shares: Arc<Keyring>,
-    /// The newest master list outside of the truth: as it was when this master was bootstrapped or joined, or as it was kept since.
+    /// The newest master list outside of the truth: as it was when this master was bootstrapped or
+    /// joined, or as it was kept since.
     pub master_list: Signed<MasterList>,
 }
 
@@ -86,7 +92,10 @@ pub struct Credentials {
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// Neither `init` nor `join` has completed here.
-    #[error("{dir} holds no master: run `saltern-master init` for a new cluster or `saltern-master join`")]
+    #[error(
+        "{dir} holds no master: run `saltern-master init` for a new cluster or `saltern-master \
+         join`"
+    )]
     Absent {
         /// The data directory.
         dir: PathBuf,
@@ -100,7 +109,10 @@ pub enum CredentialsError {
         source: std::io::Error,
     },
     /// A file is missing, damaged, or belongs to another master.
-    #[error("{path}: {cause}; restore the file, or empty the directory and join the cluster again under a new id")]
+    #[error(
+        "{path}: {cause}; restore the file, or empty the directory and join the cluster again \
+         under a new id"
+    )]
     Malformed {
         /// Which file.
         path: PathBuf,
@@ -152,19 +164,30 @@ impl Credentials {
         let Some(master_json) = text(MASTER_FILE)? else {
             return Err(CredentialsError::Absent { dir: dir.into() });
         };
-        let file: MasterFile = serde_json::from_str(&master_json)
-            .map_err(|error| malformed(dir, MASTER_FILE, format!("it is not this build's format: {error}")))?;
+        let file: MasterFile = serde_json::from_str(&master_json).map_err(|error| {
+            malformed(dir, MASTER_FILE, format!("it is not this build's format: {error}"))
+        })?;
         if file.format > FORMAT {
-            let cause = format!("it has format {}, this build reads up to {FORMAT}: upgrade this machine", file.format);
+            let cause = format!(
+                "it has format {}, this build reads up to {FORMAT}: upgrade this machine",
+                file.format
+            );
             return Err(malformed(dir, MASTER_FILE, cause));
         }
-        let required = |name: &str| text(name)?.ok_or_else(|| malformed(dir, name, "the file is missing".into()));
-        let identity = Identity::from_seed(*secret(dir, IDENTITY_FILE, &Zeroizing::new(required(IDENTITY_FILE)?))?);
+        let required = |name: &str| {
+            text(name)?.ok_or_else(|| malformed(dir, name, "the file is missing".into()))
+        };
+        let identity = Identity::from_seed(*secret(
+            dir,
+            IDENTITY_FILE,
+            &Zeroizing::new(required(IDENTITY_FILE)?),
+        )?);
         let state_secret = secret(dir, SECRET_FILE, &Zeroizing::new(required(SECRET_FILE)?))?;
         let ca_certificate_pem = required(CA_FILE)?;
         let tls_certificate_pem = required(TLS_FILE)?;
         let pem = |name: &str, text: &str| {
-            certificate_from_pem(name, text).map_err(|error: PkiError| malformed(dir, name, error.to_string()))
+            certificate_from_pem(name, text)
+                .map_err(|error: PkiError| malformed(dir, name, error.to_string()))
         };
         let unread = |(path, cause)| CredentialsError::Malformed { path, cause };
         let mut credentials = Self {
@@ -189,13 +212,19 @@ impl Credentials {
         credentials.check().map_err(|(name, cause)| malformed(dir, name, cause))?;
         match credentials.kept_master_list(disk, dir) {
             Ok(kept) => credentials.master_list = kept.unwrap_or(credentials.master_list),
-            Err(error) => tracing::warn!(cause = error.to_string(), "the saved master list is ignored"),
+            Err(error) => {
+                tracing::warn!(cause = error.to_string(), "the saved master list is ignored")
+            }
         }
         Ok(credentials)
     }
 
     /// Keeps `master_list` beside the credentials, durably. The caller has verified it.
-    pub fn keep_master_list(disk: &dyn Disk, dir: &Path, master_list: &Signed<MasterList>) -> std::io::Result<()> {
+    pub fn keep_master_list(
+        disk: &dyn Disk,
+        dir: &Path,
+        master_list: &Signed<MasterList>,
+    ) -> std::io::Result<()> {
         let text = serde_json::to_string(master_list).map_err(std::io::Error::other)?;
         disk.replace(&dir.join(MASTER_LIST_FILE), format!("{text}\n").as_bytes())
     }
@@ -216,7 +245,8 @@ impl Credentials {
             path: dir.join(MASTER_LIST_FILE),
             cause: error.to_string(),
         };
-        let kept: Signed<MasterList> = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
+        let kept: Signed<MasterList> =
+            serde_json::from_str(&text).map_err(|error| invalid(&error))?;
         let listed = kept.verify(&self.ca).map_err(|error| invalid(&error))?.into_inner();
         let held = self.master_list.verify(&self.ca).map_err(|error| invalid(&error))?;
         Ok(Some(kept).filter(|_| listed.replaces(&held)))
@@ -236,8 +266,8 @@ impl Credentials {
             certificate: self.certificate.clone(),
             master_list: self.master_list.clone(),
         };
-        let public =
-            serde_json::to_string_pretty(&file).map_err(|error| malformed(dir, MASTER_FILE, error.to_string()))?;
+        let public = serde_json::to_string_pretty(&file)
+            .map_err(|error| malformed(dir, MASTER_FILE, error.to_string()))?;
         let identity = Zeroizing::new(hex::encode(self.identity.seed().as_slice()));
         let state_secret = Zeroizing::new(hex::encode(self.state_secret.as_slice()));
         let contents = [
@@ -255,10 +285,13 @@ impl Credentials {
         let shares = self.shares.store(disk, dir);
         let stored = shares
             .map_err(|source| CredentialsError::Io { path: dir.join(SHARES_FILE), source })
-            .and_then(|()| FILES.iter().zip(contents).try_for_each(|(name, content)| write(name, content)));
+            .and_then(|()| {
+                FILES.iter().zip(contents).try_for_each(|(name, content)| write(name, content))
+            });
         if stored.is_err() {
             for written in FILES.iter().chain([&SHARES_FILE]) {
-                // The first error is the one to report; a file that cannot be removed has no marker beside it.
+                // The first error is the one to report; a file that cannot be removed has no marker
+                // beside it.
                 let _ = disk.remove(&dir.join(written));
             }
         }
@@ -279,11 +312,19 @@ impl Credentials {
     /// Whether the parts belong together; names the file that does not.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         let own = self.identity.public_key();
-        let certificate = self.certificate.verify(&self.ca).map_err(|error| (MASTER_FILE, error.to_string()))?;
-        if (certificate.cluster, certificate.master, certificate.public_key) != (self.cluster, self.master, own) {
-            return Err((IDENTITY_FILE, "the certificate in master.json is for another key or master".into()));
+        let certificate =
+            self.certificate.verify(&self.ca).map_err(|error| (MASTER_FILE, error.to_string()))?;
+        if (certificate.cluster, certificate.master, certificate.public_key)
+            != (self.cluster, self.master, own)
+        {
+            return Err((
+                IDENTITY_FILE,
+                "the certificate in master.json is for another key or master".into(),
+            ));
         }
-        self.master_list.verify(&self.ca).map_err(|error| (MASTER_FILE, format!("the master list: {error}")))?;
+        self.master_list
+            .verify(&self.ca)
+            .map_err(|error| (MASTER_FILE, format!("the master list: {error}")))?;
         if certified_key(&self.ca_certificate) != Some(self.ca) {
             return Err((CA_FILE, "it is not the certificate of the CA in master.json".into()));
         }
@@ -291,7 +332,10 @@ impl Credentials {
             return Err((TLS_FILE, "it is not a certificate of the key in identity.key".into()));
         }
         if peer_master_id(self.cluster, &self.tls_certificate) != Some(self.master) {
-            return Err((TLS_FILE, format!("it does not name master {} of this cluster", self.master)));
+            return Err((
+                TLS_FILE,
+                format!("it does not name master {} of this cluster", self.master),
+            ));
         }
         Ok(())
     }
@@ -310,7 +354,11 @@ pub fn keep_identity(disk: &dyn Disk, path: &Path, identity: &Identity) -> std::
 }
 
 /// Reads what [`keep_identity`] wrote; `None` if there is nothing.
-pub fn kept_identity(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<Identity>, CredentialsError> {
+pub fn kept_identity(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: &str,
+) -> Result<Option<Identity>, CredentialsError> {
     let Some(text) = read_text(disk, dir, name)? else { return Ok(None) };
     Ok(Some(Identity::from_seed(*secret(dir, name, &Zeroizing::new(text))?)))
 }

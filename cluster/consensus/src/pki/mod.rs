@@ -6,13 +6,14 @@
 //!                ──issues─▶ X.509 certificate     mesh (mutual TLS 1.3) and API (HTTPS)
 //! ```
 //!
-//! One ed25519 key per master serves both worlds: the X.509 certificate carries the same key as the signed one, and both are
-//! issued by the same CA key. No running master has that key: a majority signs with it ([`crate::ca`]). All of it is in the hands
-//! of [`Authority`], for a moment, while a cluster is bootstrapped, restored or recovered.
+//! One ed25519 key per master serves both worlds: the X.509 certificate carries the same key as the
+//! signed one, and both are issued by the same CA key. No running master has that key: a majority
+//! signs with it ([`crate::ca`]). All of it is in the hands of [`Authority`], for a moment, while a
+//! cluster is bootstrapped, restored or recovered.
 //!
-//! **Validity.** Certificates name no end (RFC 5280, section 4.1.2.5) and a beginning long past, and [`tls`] checks them at a
-//! fixed instant: no clock decides whether two masters may speak. A master is withdrawn by a master list without it, never by
-//! waiting.
+//! **Validity.** Certificates name no end (RFC 5280, section 4.1.2.5) and a beginning long past,
+//! and [`tls`] checks them at a fixed instant: no clock decides whether two masters may speak. A
+//! master is withdrawn by a master list without it, never by waiting.
 //!
 //! **It refuses** rustls' process-wide default provider: *ring* is named in every configuration.
 
@@ -26,19 +27,22 @@ pub mod tls;
 pub use credentials::Credentials;
 
 use parking_lot::Mutex;
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyUsagePurpose};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyUsagePurpose,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use saltern_wire::crypto::identity::Statement;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, PublicKey, Signature, Signed};
-use saltern_wire::master::{Certificate, MasterList, Endpoints};
+use saltern_wire::master::{Certificate, Endpoints, MasterList};
 use saltern_wire::{ClusterId, MasterId};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// An ed25519 PKCS#8 version 1 document up to its 32 secret bytes (RFC 8410, section 7).
-const PKCS8_ED25519_PREFIX: [u8; 16] =
-    [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
+const PKCS8_ED25519_PREFIX: [u8; 16] = [
+    0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
+];
 
 /// Why a certificate was not made or not understood.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +71,8 @@ pub enum PkiError {
     Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 
-/// The cluster CA with all of its secret key, while a cluster is bootstrapped, restored or recovered.
+/// The cluster CA with all of its secret key, while a cluster is bootstrapped, restored or
+/// recovered.
 #[derive(Debug)]
 pub struct Authority {
     cluster: ClusterId,
@@ -91,8 +96,20 @@ impl Authority {
     }
 
     /// The certificate that a master shows in sessions.
-    pub fn certify(&self, master: MasterId, name: &str, public_key: PublicKey, generation: u64) -> Signed<Certificate> {
-        self.sign(&Certificate { cluster: self.cluster, master, name: name.into(), public_key, generation })
+    pub fn certify(
+        &self,
+        master: MasterId,
+        name: &str,
+        public_key: PublicKey,
+        generation: u64,
+    ) -> Signed<Certificate> {
+        self.sign(&Certificate {
+            cluster: self.cluster,
+            master,
+            name: name.into(),
+            public_key,
+            generation,
+        })
     }
 
     /// The master list as minions obey it.
@@ -111,7 +128,8 @@ impl Authority {
         Ok(ca_parameters(self.cluster).self_signed(&key).map_err(refuse("the cluster CA"))?.pem())
     }
 
-    /// A master's X.509 certificate for mesh and API, PEM. Good for its [`tls_name`] and the hosts of its endpoints.
+    /// A master's X.509 certificate for mesh and API, PEM. Good for its [`tls_name`] and the hosts
+    /// of its endpoints.
     pub fn tls_certificate_pem(
         &self,
         master: MasterId,
@@ -148,7 +166,11 @@ impl Bearer<'_> {
     }
 
     /// Its certificate, PEM, with the signature that `sign` gives for [`Bearer::tls_message`].
-    pub fn tls_certificate_pem(&self, ca: &PublicKey, sign: &SignWith<'_>) -> Result<String, PkiError> {
+    pub fn tls_certificate_pem(
+        &self,
+        ca: &PublicKey,
+        sign: &SignWith<'_>,
+    ) -> Result<String, PkiError> {
         let name = tls_name(self.cluster, self.master);
         let mut names = vec![name.clone()];
         let Endpoints { fanout, session, mesh, api } = self.endpoints;
@@ -163,17 +185,23 @@ impl Bearer<'_> {
         parameters.is_ca = IsCa::ExplicitNoCa;
         parameters.use_authority_key_identifier_extension = true;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        parameters.extended_key_usages =
-            vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth, rcgen::ExtendedKeyUsagePurpose::ClientAuth];
+        parameters.extended_key_usages = vec![
+            rcgen::ExtendedKeyUsagePurpose::ServerAuth,
+            rcgen::ExtendedKeyUsagePurpose::ClientAuth,
+        ];
         let issuer = Issuer::new(ca_parameters(self.cluster), CaKey { public_key: ca.0, sign });
-        Ok(parameters.signed_by(&SubjectKey(self.public_key.0), &issuer).map_err(refuse(&name))?.pem())
+        Ok(parameters
+            .signed_by(&SubjectKey(self.public_key.0), &issuer)
+            .map_err(refuse(&name))?
+            .pem())
     }
 }
 
 /// Gives a signature with the CA's key.
 type SignWith<'a> = dyn Fn(&[u8]) -> Signature + 'a;
 
-/// What the CA's certificate says. The same for every master, so that each can issue under the one certificate.
+/// What the CA's certificate says. The same for every master, so that each can issue under the one
+/// certificate.
 fn ca_parameters(cluster: ClusterId) -> CertificateParams {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name = common_name(&format!("saltern cluster {cluster}"));
@@ -183,13 +211,14 @@ fn ca_parameters(cluster: ClusterId) -> CertificateParams {
     parameters
 }
 
-/// The DNS name that stands for a master inside TLS: it names one master of one cluster and is never looked up.
+/// The DNS name that stands for a master inside TLS: it names one master of one cluster and is
+/// never looked up.
 pub fn tls_name(cluster: ClusterId, master: MasterId) -> String {
     format!("master-{master}.{cluster}.saltern")
 }
 
-/// Which master of `cluster` a certificate speaks for. Says nothing about who issued it: call it on a peer's certificate
-/// after the handshake has verified the chain.
+/// Which master of `cluster` a certificate speaks for. Says nothing about who issued it: call it on
+/// a peer's certificate after the handshake has verified the chain.
 pub fn peer_master_id(cluster: ClusterId, certificate: &CertificateDer<'_>) -> Option<MasterId> {
     let suffix = format!(".{cluster}.saltern");
     dns_names(certificate).into_iter().find_map(|name| {
@@ -218,8 +247,9 @@ pub fn certificate_from_pem(what: &str, pem: &str) -> Result<CertificateDer<'sta
 fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Vec::new() };
     let Ok(Some(extension)) = parsed.subject_alternative_name() else { return Vec::new() };
-    let dns =
-        |name: &GeneralName<'_>| if let GeneralName::DNSName(text) = name { Some((*text).to_owned()) } else { None };
+    let dns = |name: &GeneralName<'_>| {
+        if let GeneralName::DNSName(text) = name { Some((*text).to_owned()) } else { None }
+    };
     extension.value.general_names.iter().filter_map(dns).collect()
 }
 
@@ -236,7 +266,8 @@ fn common_name(name: &str) -> DistinguishedName {
     distinguished
 }
 
-/// From before any master existed until 9999-12-31, which RFC 5280 section 4.1.2.5 reads as "no end".
+/// From before any master existed until 9999-12-31, which RFC 5280 section 4.1.2.5 reads as "no
+/// end".
 fn endless(parameters: &mut CertificateParams) {
     parameters.not_before = rcgen::date_time_ymd(2000, 1, 1);
     parameters.not_after = rcgen::date_time_ymd(9999, 12, 31);

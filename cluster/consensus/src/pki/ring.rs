@@ -1,8 +1,9 @@
-//! The numbered secrets that a master holds: state secrets, and its shares of the CA's key. Those in force, those that may come
-//! into force, and, of state secrets, those that were.
+//! The numbered secrets that a master holds: state secrets, and its shares of the CA's key. Those
+//! in force, those that may come into force, and, of state secrets, those that were.
 //!
-//! The truth never names a secret. Which state secret is in force is what opens the truth's check of it, and nothing else says so:
-//! a master that was killed between keeping a secret and hearing that it is in force needs no other memory.
+//! The truth never names a secret. Which state secret is in force is what opens the truth's check
+//! of it, and nothing else says so: a master that was killed between keeping a secret and hearing
+//! that it is in force needs no other memory.
 //!
 //! | file | holds |
 //! |---|---|
@@ -10,9 +11,11 @@
 //! | `state.secrets` | every one, a line each: its number, then 64 hexadecimal digits; the newest last |
 //! | `ca.shares` | in the same form: the share of the CA's key, and the one that is about to replace it |
 //!
-//! **Invariants.** A secret is on disk before any peer hears that this master holds it. The one in force is never dropped. Older
-//! state secrets are kept, bounded: what was sealed before (a backup) can be opened, and keeping them gives nothing to a thief who
-//! steals a disk that holds the newest. Older shares are not: a thief who steals disks on different days must not gather a majority.
+//! **Invariants.** A secret is on disk before any peer hears that this master holds it. The one in
+//! force is never dropped. Older state secrets are kept, bounded: what was sealed before (a backup)
+//! can be opened, and keeping them gives nothing to a thief who steals a disk that holds the
+//! newest. Older shares are not: a thief who steals disks on different days must not gather a
+//! majority.
 
 use parking_lot::Mutex;
 use saltern_store::view::CertificateAuthority;
@@ -37,7 +40,8 @@ const CHECK: (&str, &[u8]) = ("state secret in force", b"it is this one");
 /// The one in force.
 const SECRET_FILE: &str = "state.secret";
 
-/// Most secrets that are kept: those in force over several years, and what rotations that were cut short left behind.
+/// Most secrets that are kept: those in force over several years, and what rotations that were cut
+/// short left behind.
 const SECRETS_MAX: usize = 32;
 
 /// Longest ring file, in bytes.
@@ -62,8 +66,10 @@ impl Serialize for Hidden {
 impl<'de> Deserialize<'de> for Hidden {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes = Zeroizing::new(serde_bytes::ByteBuf::deserialize(deserializer)?.into_vec());
-        let bytes: [u8; 32] =
-            bytes.as_slice().try_into().map_err(|_| serde::de::Error::custom("a state secret has 32 bytes"))?;
+        let bytes: [u8; 32] = bytes
+            .as_slice()
+            .try_into()
+            .map_err(|_| serde::de::Error::custom("a state secret has 32 bytes"))?;
         Ok(Self(Zeroizing::new(bytes)))
     }
 }
@@ -126,7 +132,11 @@ impl Keyring {
     }
 
     /// Adds what `dir` holds besides.
-    pub fn load(secret: &Zeroizing<[u8; 32]>, disk: &dyn Disk, dir: &Path) -> Result<Arc<Self>, (PathBuf, String)> {
+    pub fn load(
+        secret: &Zeroizing<[u8; 32]>,
+        disk: &dyn Disk,
+        dir: &Path,
+    ) -> Result<Arc<Self>, (PathBuf, String)> {
         let mut kept = read(disk, &dir.join(RING_FILE))?;
         if kept.iter().all(|held| held.secret != *secret) {
             kept.insert(0, Kept { epoch: 0, secret: secret.clone() });
@@ -143,7 +153,11 @@ impl Keyring {
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
         let kept = self.kept.lock().clone();
         let path = dir.join(self.file);
-        if kept.is_empty() { disk.remove(&path) } else { disk.replace(&path, render(&kept).as_bytes()) }
+        if kept.is_empty() {
+            disk.remove(&path)
+        } else {
+            disk.replace(&path, render(&kept).as_bytes())
+        }
     }
 
     /// Where secrets are kept from now on. Before, nothing is kept.
@@ -152,32 +166,50 @@ impl Keyring {
         let _ = self.home.set((disk, dir.into()));
     }
 
-    /// The state secret that is in force: the one that opens the truth's check. `None` if this master does not hold it.
+    /// The state secret that is in force: the one that opens the truth's check. `None` if this
+    /// master does not hold it.
     pub fn in_force(&self, ca: &CertificateAuthority) -> Option<Zeroizing<[u8; 32]>> {
         self.opening(&ca.secret_check)
     }
 
     /// Returns the state secret for which `check` was made, if this master holds it.
     pub fn opening(&self, check: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
-        self.kept.lock().iter().rev().find(|kept| opens(&kept.secret, check)).map(|kept| kept.secret.clone())
+        self.kept
+            .lock()
+            .iter()
+            .rev()
+            .find(|kept| opens(&kept.secret, check))
+            .map(|kept| kept.secret.clone())
     }
 
-    /// The secret of this number, if this master holds it: what a rotation that was cut short drew, or a share.
+    /// The secret of this number, if this master holds it: what a rotation that was cut short drew,
+    /// or a share.
     pub fn candidate(&self, epoch: u64) -> Option<Zeroizing<[u8; 32]>> {
-        self.kept.lock().iter().rev().find(|kept| kept.epoch == epoch && epoch > 0).map(|kept| kept.secret.clone())
+        self.kept
+            .lock()
+            .iter()
+            .rev()
+            .find(|kept| kept.epoch == epoch && epoch > 0)
+            .map(|kept| kept.secret.clone())
     }
 
     /// The one with the highest number.
     pub fn newest(&self) -> Option<(u64, Zeroizing<[u8; 32]>)> {
-        self.kept.lock().iter().max_by_key(|kept| kept.epoch).map(|kept| (kept.epoch, kept.secret.clone()))
+        self.kept
+            .lock()
+            .iter()
+            .max_by_key(|kept| kept.epoch)
+            .map(|kept| (kept.epoch, kept.secret.clone()))
     }
 
-    /// Keeps a secret, durably before this returns; harmless to repeat. Blocks for a sync of the disk.
+    /// Keeps a secret, durably before this returns; harmless to repeat. Blocks for a sync of the
+    /// disk.
     pub fn keep(&self, epoch: u64, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
         self.keep_instead(epoch, secret, None)
     }
 
-    /// Keeps a secret as [`Keyring::keep`] does, and forgets `superseded`, an earlier candidate for the same number.
+    /// Keeps a secret as [`Keyring::keep`] does, and forgets `superseded`, an earlier candidate for
+    /// the same number.
     pub fn keep_instead(
         &self,
         epoch: u64,
@@ -202,7 +234,8 @@ impl Keyring {
         Ok(())
     }
 
-    /// Forgets every secret whose number does not stay, here and on the disk. Blocks for a sync of the disk if there is one.
+    /// Forgets every secret whose number does not stay, here and on the disk. Blocks for a sync of
+    /// the disk if there is one.
     pub fn retain(&self, stays: &dyn Fn(u64) -> bool) -> std::io::Result<()> {
         let mut kept = self.kept.lock();
         let next: Vec<Kept> = kept.iter().filter(|held| stays(held.epoch)).cloned().collect();
@@ -215,7 +248,8 @@ impl Keyring {
         Ok(())
     }
 
-    /// Makes the file with the secret in force say what is. Harmless to repeat; writes only if it says something else.
+    /// Makes the file with the secret in force say what is. Harmless to repeat; writes only if it
+    /// says something else.
     pub fn note_in_force(&self, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
         let Some((disk, dir)) = self.home.get() else { return Ok(()) };
         let path = dir.join(SECRET_FILE);
@@ -281,7 +315,8 @@ mod tests {
         ring.store(&*disk, dir.path()).expect("written");
         ring.keep_in(Arc::clone(&disk), dir.path());
         ring.keep(2, &second.to_bytes()).expect("kept");
-        let held = |number| Keyring::load_shares(&*disk, dir.path()).expect("read").candidate(number);
+        let held =
+            |number| Keyring::load_shares(&*disk, dir.path()).expect("read").candidate(number);
         assert_eq!((held(1), held(2)), (Some(first.to_bytes()), Some(second.to_bytes())));
         ring.retain(&|number| number >= 2).expect("forgotten");
         assert_eq!((held(1), held(2), ring.candidate(1)), (None, Some(second.to_bytes()), None));
@@ -295,10 +330,17 @@ mod tests {
     fn the_one_in_force_is_the_one_that_opens_the_check_and_old_ones_stay() {
         let ring = Keyring::new(&secret(1));
         assert_eq!(ring.in_force(&ca_under(1)), Some(secret(1)));
-        assert_eq!(ring.in_force(&ca_under(2)), None, "a master that missed the rotation knows that it did");
+        assert_eq!(
+            ring.in_force(&ca_under(2)),
+            None,
+            "a master that missed the rotation knows that it did"
+        );
         ring.keep(1, &secret(2)).expect("kept");
         ring.keep(1, &secret(2)).expect("again");
-        assert_eq!((ring.in_force(&ca_under(2)), ring.in_force(&ca_under(1))), (Some(secret(2)), Some(secret(1))));
+        assert_eq!(
+            (ring.in_force(&ca_under(2)), ring.in_force(&ca_under(1))),
+            (Some(secret(2)), Some(secret(1)))
+        );
         assert_eq!((ring.candidate(1), ring.candidate(2)), (Some(secret(2)), None));
     }
 
@@ -316,8 +358,11 @@ mod tests {
     fn a_master_killed_at_any_step_finds_every_secret_again() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk: Arc<dyn Disk> = Arc::new(saltern_pubsub::disk::SystemDisk);
-        disk.replace(&dir.path().join(SECRET_FILE), format!("{}\n", hex::encode([1; 32])).as_bytes())
-            .expect("written");
+        disk.replace(
+            &dir.path().join(SECRET_FILE),
+            format!("{}\n", hex::encode([1; 32])).as_bytes(),
+        )
+        .expect("written");
         let ring = Keyring::new(&secret(1));
         ring.keep_in(Arc::clone(&disk), dir.path());
         ring.keep(1, &secret(2)).expect("kept");
@@ -328,7 +373,10 @@ mod tests {
         again.note_in_force(&secret(2)).expect("noted");
         // Killed here: the old one is only in the ring's file.
         let again = Keyring::load(&secret(2), &*disk, dir.path()).expect("read");
-        assert_eq!((again.in_force(&ca_under(2)), again.in_force(&ca_under(1))), (Some(secret(2)), Some(secret(1))));
+        assert_eq!(
+            (again.in_force(&ca_under(2)), again.in_force(&ca_under(1))),
+            (Some(secret(2)), Some(secret(1)))
+        );
     }
 
     #[test]

@@ -5,9 +5,9 @@
 //!   root key ────────────────── Diffie-Hellman with that name ────────────▶ the same data key
 //! ```
 //!
-//! So masters open a secret with the state secret, and `restore` and `recover` open it with the root key; a backup alone opens
-//! nothing. When the state secret changes no value is sealed anew: the data keys that are still in use go into the truth's check of
-//! the new one. Why: ADR 44.
+//! So masters open a secret with the state secret, and `restore` and `recover` open it with the
+//! root key; a backup alone opens nothing. When the state secret changes no value is sealed anew:
+//! the data keys that are still in use go into the truth's check of the new one. Why: ADR 44.
 //!
 //! **Invariants.** A former state secret opens no value that was set after it.
 
@@ -34,7 +34,9 @@ pub enum SecretError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// This master lacks the state secret in force. It will receive it, and others may have it.
-    #[error("this master has not been given the newest state secret yet: try again, or ask another one")]
+    #[error(
+        "this master has not been given the newest state secret yet: try again, or ask another one"
+    )]
     NoStateSecret,
     /// The data key cannot be derived from the CA's public key.
     #[error(transparent)]
@@ -63,8 +65,12 @@ impl DataKeys {
         let secret = ring.in_force(&ca).ok_or(SecretError::NoStateSecret)?;
         let carried = carried_by(&secret, &ca.secret_check);
         let (former, _) = carried.as_chunks::<32>().0.as_chunks::<2>();
-        let mut keys: Keys = former.iter().map(|[name, key]| (*name, Zeroizing::new(*key))).collect();
-        let pair = Share::whole(&Zeroizing::new(blake3::derive_key("saltern 2026 data key", secret.as_slice())));
+        let mut keys: Keys =
+            former.iter().map(|[name, key]| (*name, Zeroizing::new(*key))).collect();
+        let pair = Share::whole(&Zeroizing::new(blake3::derive_key(
+            "saltern 2026 data key",
+            secret.as_slice(),
+        )));
         let current = pair.public_key();
         keys.insert(current.0, pair.agree(&ca.public_key)?);
         Ok(Self { epoch, current, keys })
@@ -72,13 +78,20 @@ impl DataKeys {
 
     /// Seals a value for the truth.
     pub fn seal(&self, value: &str, entropy: &dyn Entropy) -> SealedValue {
-        let bytes = Sealer::new(*self.keys[&self.current.0]).seal(CONTEXT, value.as_bytes(), draw(entropy));
+        let bytes =
+            Sealer::new(*self.keys[&self.current.0]).seal(CONTEXT, value.as_bytes(), draw(entropy));
         SealedValue { epoch: self.epoch, key: self.current, bytes }
     }
 
     /// Decrypts the value of a secret. Fails if its data key is not known.
-    pub fn open(&self, SealedSecret { record, value }: &SealedSecret) -> Result<Zeroizing<String>, SecretError> {
-        let plain = self.keys.get(&value.key.0).and_then(|key| Sealer::new(**key).open(CONTEXT, &value.bytes).ok());
+    pub fn open(
+        &self,
+        SealedSecret { record, value }: &SealedSecret,
+    ) -> Result<Zeroizing<String>, SecretError> {
+        let plain = self
+            .keys
+            .get(&value.key.0)
+            .and_then(|key| Sealer::new(**key).open(CONTEXT, &value.bytes).ok());
         let plain = plain.ok_or_else(|| SecretError::Unreadable(record.name.clone()))?;
         Ok(Zeroizing::new(String::from_utf8_lossy(&plain).into_owned()))
     }
@@ -88,16 +101,31 @@ impl DataKeys {
         secret.value.key == self.current
     }
 
-    /// The truth's check of the state secret `next`. The current key is carried even if unused: a value may be on its way.
-    pub fn hand_on(mut self, secrets: &[SealedSecret], next: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
-        self.keys.retain(|name, _| *name == self.current.0 || secrets.iter().any(|secret| secret.value.key.0 == *name));
+    /// The truth's check of the state secret `next`. The current key is carried even if unused: a
+    /// value may be on its way.
+    pub fn hand_on(
+        mut self,
+        secrets: &[SealedSecret],
+        next: &[u8; 32],
+        entropy: &dyn Entropy,
+    ) -> Vec<u8> {
+        self.keys.retain(|name, _| {
+            *name == self.current.0 || secrets.iter().any(|secret| secret.value.key.0 == *name)
+        });
         check_with(&self.keys, next, entropy)
     }
 }
 
-/// The truth's check of the state secret `next`, for a master that carries the truth on with the root key.
-pub fn recover(root_key: &Share, secrets: &[SealedSecret], next: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
-    let key = |secret: &SealedSecret| Some((secret.value.key.0, root_key.agree(&secret.value.key).ok()?));
+/// The truth's check of the state secret `next`, for a master that carries the truth on with the
+/// root key.
+pub fn recover(
+    root_key: &Share,
+    secrets: &[SealedSecret],
+    next: &[u8; 32],
+    entropy: &dyn Entropy,
+) -> Vec<u8> {
+    let key =
+        |secret: &SealedSecret| Some((secret.value.key.0, root_key.agree(&secret.value.key).ok()?));
     check_with(&secrets.iter().filter_map(key).collect(), next, entropy)
 }
 
@@ -111,7 +139,9 @@ pub fn read(tables: &Tables, ring: &Keyring, name: &str) -> Result<Zeroizing<Str
 }
 
 fn check_with(keys: &Keys, secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
-    let carried = Zeroizing::new(keys.iter().flat_map(|(name, key)| [*name, **key]).flatten().collect::<Vec<u8>>());
+    let carried = Zeroizing::new(
+        keys.iter().flat_map(|(name, key)| [*name, **key]).flatten().collect::<Vec<u8>>(),
+    );
     check_carrying(secret, &carried, entropy)
 }
 
@@ -127,7 +157,9 @@ mod tests {
 
     #[test]
     fn a_secret_that_was_never_set_is_not_found() {
-        let tables = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), StoreHealth::new()).unwrap();
+        let tables =
+            Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), StoreHealth::new())
+                .unwrap();
         let ring = Keyring::new(&Zeroizing::new([1; 32]));
 
         let result = read(&tables, &ring, "db");
@@ -138,8 +170,12 @@ mod tests {
     #[test]
     fn a_secret_that_was_sealed_with_an_unknown_key_is_unreadable() {
         let keys = DataKeys { epoch: 1, current: PublicKey([1; 32]), keys: Keys::new() };
-        let record =
-            SecretRecord { name: "db".into(), readers: Readers::default(), set: LogicalTime::ZERO, by: "root".into() };
+        let record = SecretRecord {
+            name: "db".into(),
+            readers: Readers::default(),
+            set: LogicalTime::ZERO,
+            by: "root".into(),
+        };
         let value = SealedValue { epoch: 0, key: PublicKey([2; 32]), bytes: Vec::new() };
 
         let result = keys.open(&SealedSecret { record, value });

@@ -1,4 +1,5 @@
-//! This master's part in signatures with the CA's key: its shares, what it has committed to, and what it agrees to sign.
+//! This master's part in signatures with the CA's key: its shares, what it has committed to, and
+//! what it agrees to sign.
 
 use super::Bearer;
 use super::ring::Keyring;
@@ -31,12 +32,14 @@ pub enum CaError {
     /// The request does not agree with this master's replicated state.
     #[error("{0}")]
     Rejected(String),
-    /// The masters that are needed did not answer, or answered wrongly. A later attempt may succeed.
+    /// The masters that are needed did not answer, or answered wrongly. A later attempt may
+    /// succeed.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// Signatures that one master has begun here and not finished. If it begins more, it loses its own oldest.
+/// Signatures that one master has begun here and not finished. If it begins more, it loses its own
+/// oldest.
 const BEGUN_MAX: usize = 256;
 
 /// This master's part in signatures.
@@ -45,7 +48,8 @@ pub struct Signer {
     begun: Mutex<Begun>,
     /// Masters that have lost their share, this one included, with the number of its sharing.
     lost: Mutex<BTreeMap<MasterId, u64>>,
-    /// How many attempts at a sharing each dealer has spoilt since this master last completed one as the leader.
+    /// How many attempts at a sharing each dealer has spoilt since this master last completed one
+    /// as the leader.
     dealer_failures: Mutex<BTreeMap<MasterId, u32>>,
 }
 
@@ -79,7 +83,12 @@ pub struct Finish {
 impl Signer {
     /// With the shares that this master holds.
     pub fn new(shares: Arc<Keyring>) -> Self {
-        Self { shares, begun: Mutex::default(), lost: Mutex::default(), dealer_failures: Mutex::default() }
+        Self {
+            shares,
+            begun: Mutex::default(),
+            lost: Mutex::default(),
+            dealer_failures: Mutex::default(),
+        }
     }
 
     /// Locks the count of failures of each dealer.
@@ -109,7 +118,9 @@ impl Signer {
     /// This master's share of the sharing `number`.
     pub fn share(&self, number: u64) -> Result<Share, CaError> {
         let held = self.shares.candidate(number);
-        let held = held.ok_or_else(|| CaError::Share(format!("this master holds no share of the sharing {number}")))?;
+        let held = held.ok_or_else(|| {
+            CaError::Share(format!("this master holds no share of the sharing {number}"))
+        })?;
         Ok(Share::from_bytes(&held)?)
     }
 
@@ -134,7 +145,8 @@ impl Signer {
 /// What the masters sign together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Signable {
-    /// The certificate that a master shows in sessions. It has an id, and may be on its way into the master list.
+    /// The certificate that a master shows in sessions. It has an id, and may be on its way into
+    /// the master list.
     Certificate(MasterId),
     /// The X.509 certificate of a master of the master list.
     Tls(MasterId),
@@ -146,15 +158,17 @@ pub enum Signable {
 }
 
 impl Signable {
-    /// The bytes to sign, as `state` has them. An error says why this truth wants no such signature.
+    /// The bytes to sign, as `state` has them. An error says why this truth wants no such
+    /// signature.
     pub fn message(&self, state: &Tables) -> Result<Vec<u8>, CaError> {
         match self {
             Self::Certificate(master) => Ok(Signed::message(&certificate_of(state, *master)?)),
             Self::Tls(master) => {
                 let master_list = in_place(state)?;
                 let ca = ca_of(state)?;
-                let record =
-                    master_list.master(*master).ok_or_else(|| CaError::Rejected(format!("the master list does not name {master}")))?;
+                let record = master_list.master(*master).ok_or_else(|| {
+                    CaError::Rejected(format!("the master list does not name {master}"))
+                })?;
                 let cluster = master_list.cluster;
                 let public_key = &record.public_key;
                 let endpoints = &record.endpoints;
@@ -163,19 +177,30 @@ impl Signable {
             }
             Self::MasterList(generation, version) => {
                 let planned = state.planned_master_list()?;
-                let wanted = planned.filter(|next| (next.generation, next.version) == (*generation, *version));
-                let missing = || CaError::Rejected(format!("no master list {generation}.{version} waits to be signed"));
+                let wanted = planned
+                    .filter(|next| (next.generation, next.version) == (*generation, *version));
+                let missing = || {
+                    CaError::Rejected(format!(
+                        "no master list {generation}.{version} waits to be signed"
+                    ))
+                };
                 wanted.map(|next| Signed::message(&next)).ok_or_else(missing)
             }
             Self::Newest(newest) => {
                 let master_list = in_place(state)?;
                 let held = (master_list.generation, master_list.version);
                 if (newest.cluster, newest.master_list) != (master_list.cluster, held) {
-                    return Err(CaError::Rejected(format!("the newest master list is {}.{}", held.0, held.1)));
+                    return Err(CaError::Rejected(format!(
+                        "the newest master list is {}.{}",
+                        held.0, held.1
+                    )));
                 }
                 let setting = state.settings().auth_max_stale_seconds;
                 if newest.age_seconds_max != setting {
-                    return Err(CaError::Rejected(format!("auth_max_stale_seconds is {setting}, not {}", newest.age_seconds_max)));
+                    return Err(CaError::Rejected(format!(
+                        "auth_max_stale_seconds is {setting}, not {}",
+                        newest.age_seconds_max
+                    )));
                 }
                 Ok(Signed::message(newest))
             }

@@ -23,7 +23,8 @@ fn authority(seed: u8) -> Authority {
 
 fn credentials(authority: &Authority, master: u64) -> Credentials {
     let at = |port| Address::new("127.0.0.1", port);
-    let endpoints = Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) };
+    let endpoints =
+        Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) };
     let identity = Identity::from_seed([100 + u8::try_from(master).expect("small"); 32]);
     let master = MasterId(master);
     let public_key = identity.public_key();
@@ -42,10 +43,17 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
         role: saltern_wire::master::Role::Voter,
     };
     let masters = vec![record];
-    let master_list =
-        MasterList { cluster: CLUSTER, generation: 1, version: 1, masters, succeeds: vec![], retired: vec![] };
+    let master_list = MasterList {
+        cluster: CLUSTER,
+        generation: 1,
+        version: 1,
+        masters,
+        succeeds: vec![],
+        retired: vec![],
+    };
     let ca_certificate_pem = authority.certificate_pem().expect("issued");
-    let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints).expect("issued");
+    let tls_certificate_pem =
+        authority.tls_certificate_pem(master, &public_key, &endpoints).expect("issued");
     Credentials {
         cluster: CLUSTER,
         master,
@@ -67,7 +75,8 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
     }
 }
 
-/// Shakes hands over a pipe and echoes one byte. Returns whom the server saw, or the first error of either side.
+/// Shakes hands over a pipe and echoes one byte. Returns whom the server saw, or the first error of
+/// either side.
 async fn meet(
     server: ServerConfig,
     client: ClientConfig,
@@ -75,15 +84,20 @@ async fn meet(
 ) -> Result<Option<MasterId>, String> {
     let (near, far) = tokio::io::duplex(16 * 1024);
     let serve = async {
-        let mut stream = TlsAcceptor::from(Arc::new(server)).accept(far).await.map_err(|error| error.to_string())?;
+        let mut stream = TlsAcceptor::from(Arc::new(server))
+            .accept(far)
+            .await
+            .map_err(|error| error.to_string())?;
         let byte = stream.read_u8().await.map_err(|error| error.to_string())?;
         stream.write_u8(byte + 1).await.map_err(|error| error.to_string())?;
         let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first().cloned());
         Ok::<_, String>(shown.and_then(|certificate| peer_master_id(CLUSTER, &certificate)))
     };
     let dial = async {
-        let mut stream =
-            TlsConnector::from(Arc::new(client)).connect(name, near).await.map_err(|error| error.to_string())?;
+        let mut stream = TlsConnector::from(Arc::new(client))
+            .connect(name, near)
+            .await
+            .map_err(|error| error.to_string())?;
         stream.write_u8(41).await.map_err(|error| error.to_string())?;
         let byte = stream.read_u8().await.map_err(|error| error.to_string())?;
         assert_eq!(byte, 42);
@@ -113,7 +127,10 @@ async fn another_master_of_the_cluster_is_not_the_wanted_one() {
     let server = tls::mesh_server(&one).expect("server");
     let client = tls::mesh_client(&two).expect("client");
     let refused = meet(server, client, tls::mesh_name(&two, MasterId(3)).expect("name")).await;
-    assert!(refused.as_ref().is_err_and(|cause| cause.contains("not valid for name")), "{refused:?}");
+    assert!(
+        refused.as_ref().is_err_and(|cause| cause.contains("not valid for name")),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test]
@@ -178,10 +195,18 @@ fn what_is_signed_elsewhere_makes_the_same_certificate() {
     let one = credentials(&authority(1), 1);
     let public_key = one.identity.public_key();
     let endpoints = one.endpoints.clone();
-    let bearer = Bearer { cluster: CLUSTER, master: MasterId(1), public_key: &public_key, endpoints: &endpoints };
+    let bearer = Bearer {
+        cluster: CLUSTER,
+        master: MasterId(1),
+        public_key: &public_key,
+        endpoints: &endpoints,
+    };
     let message = bearer.tls_message(&ca.public_key()).expect("worked out");
     let signature = ca.key().sign_alone(&message);
-    assert_eq!(bearer.tls_certificate_pem(&ca.public_key(), &|_| signature).expect("issued"), one.tls_certificate_pem);
+    assert_eq!(
+        bearer.tls_certificate_pem(&ca.public_key(), &|_| signature).expect("issued"),
+        one.tls_certificate_pem
+    );
 }
 
 /// A directory in memory whose writes can be made to fail.
@@ -197,7 +222,10 @@ impl Disk for Directory {
     }
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         if self.full_at.is_some_and(|name| path.ends_with(name)) {
-            return Err(io::Error::new(io::ErrorKind::StorageFull, format!("{}: no space left", path.display())));
+            return Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                format!("{}: no space left", path.display()),
+            ));
         }
         self.files.lock().insert(path.into(), bytes.into());
         Ok(())
@@ -211,7 +239,8 @@ impl Disk for Directory {
         Ok(())
     }
     fn list(&self, _dir: &Path) -> io::Result<Vec<String>> {
-        let name = |path: &PathBuf| path.file_name().map(|name| name.to_string_lossy().into_owned());
+        let name =
+            |path: &PathBuf| path.file_name().map(|name| name.to_string_lossy().into_owned());
         Ok(self.files.lock().keys().filter_map(name).collect())
     }
     fn make_dir(&self, _dir: &Path) -> io::Result<()> {
@@ -223,7 +252,10 @@ impl Disk for Directory {
 fn what_is_stored_is_loaded_and_nothing_else() {
     let disk = Directory::default();
     let dir = Path::new("data");
-    assert!(matches!(Credentials::load(&disk, dir), Err(credentials::CredentialsError::Absent { .. })));
+    assert!(matches!(
+        Credentials::load(&disk, dir),
+        Err(credentials::CredentialsError::Absent { .. })
+    ));
     let one = credentials(&authority(1), 1);
     one.store(&disk, dir).expect("stored");
     let loaded = Credentials::load(&disk, dir).expect("loaded");
@@ -247,7 +279,10 @@ fn what_is_stored_is_loaded_and_nothing_else() {
             None => disk.remove(&dir.join(name)).expect("removed"),
         }
         let error = Credentials::load(&disk, dir).expect_err(name).to_string();
-        assert!(error.starts_with(&format!("data/{name}: ")) && error.lines().count() == 1, "{error}");
+        assert!(
+            error.starts_with(&format!("data/{name}: ")) && error.lines().count() == 1,
+            "{error}"
+        );
         assert!(!error.contains("6666"), "a secret is in {error}");
     }
 }
@@ -256,7 +291,8 @@ fn what_is_stored_is_loaded_and_nothing_else() {
 fn a_full_disk_leaves_no_trace() {
     for full_at in credentials::FILES {
         let disk = Directory { full_at: Some(full_at), ..Directory::default() };
-        let error = credentials(&authority(1), 1).store(&disk, Path::new("data")).expect_err("full");
+        let error =
+            credentials(&authority(1), 1).store(&disk, Path::new("data")).expect_err("full");
         assert!(error.to_string().contains(full_at), "{error}");
         assert_eq!(disk.list(Path::new("data")).expect("listed"), [""; 0]);
     }
@@ -276,7 +312,11 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
             Arc::new(|master| tls_name(CLUSTER, master)),
         )
     };
-    let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("its port").port();
+    let port = std::net::TcpListener::bind("127.0.0.1:0")
+        .expect("a free port")
+        .local_addr()
+        .expect("its port")
+        .port();
     let address = Address::new("127.0.0.1", port);
     let mut listener = mesh_of(1).listen(&address).await.expect("listens");
     let mut silent = Vec::new();
@@ -284,13 +324,18 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
         let socket = tokio::net::TcpSocket::new_v4().expect("socket");
         let source = std::net::Ipv4Addr::from(0x7f00_0200 + stranger);
         socket.bind((source, 0).into()).expect("an address of this machine");
-        silent.push(socket.connect(([127, 0, 0, 1], port).into()).await.expect("accepted by the kernel"));
+        silent.push(
+            socket.connect(([127, 0, 0, 1], port).into()).await.expect("accepted by the kernel"),
+        );
     }
     let dialled = mesh_of(2);
-    // A master that had to wait behind a stranger would wait until the stranger's handshake times out.
-    let strangers_time = std::time::Duration::from_millis(saltern_wire::limits::HANDSHAKE_TIMEOUT_MS);
+    // A master that had to wait behind a stranger would wait until the stranger's handshake times
+    // out.
+    let strangers_time =
+        std::time::Duration::from_millis(saltern_wire::limits::HANDSHAKE_TIMEOUT_MS);
     let both = async { tokio::join!(dialled.dial(MasterId(1), &address), listener.accept()) };
-    let (dialled, accepted) = tokio::time::timeout(strangers_time, both).await.expect("in before a stranger left");
+    let (dialled, accepted) =
+        tokio::time::timeout(strangers_time, both).await.expect("in before a stranger left");
     let (from, _link) = accepted.expect("a master");
     assert!(dialled.is_ok(), "{:?}", dialled.err());
     assert_eq!(from, MasterId(2));

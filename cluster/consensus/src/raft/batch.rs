@@ -7,13 +7,15 @@
 //!                             └────────────┘ only then the next batch
 //! ```
 //!
-//! The core takes what it is given at once: a thousand writers that come one by one are as many appends, messages to each peer
-//! and wake-ups of the thread that syncs. While a batch is under way others gather, and cost one of each. No proposal waits for
-//! others to come: on an idle master a proposal goes at once. A commit is waited for briefly only, so a slow link to the
-//! majority still carries many batches at a time.
+//! The core takes what it is given at once: a thousand writers that come one by one are as many
+//! appends, messages to each peer and wake-ups of the thread that syncs. While a batch is under way
+//! others gather, and cost one of each. No proposal waits for others to come: on an idle master a
+//! proposal goes at once. A commit is waited for briefly only, so a slow link to the majority still
+//! carries many batches at a time.
 //!
-//! **Invariants.** Every proposal stays an entry of its own. Each waiter is answered once; one that has gone before its
-//! proposal was handed to the core is not written. Control overtakes bulk that is not handed over yet.
+//! **Invariants.** Every proposal stays an entry of its own. Each waiter is answered once; one that
+//! has gone before its proposal was handed to the core is not written. Control overtakes bulk that
+//! is not handed over yet.
 
 use crate::raft::group::GroupError;
 use crate::raft::types::{Logged, Raft, Types, Writer, Written};
@@ -32,10 +34,12 @@ const WAITING_MAX: usize = 4096;
 /// Entries of one batch: what openraft merges by itself, at most.
 const ENTRIES_MAX: usize = 4096;
 
-/// A batch is full with so many bytes: with a slow disk, a few milliseconds that control may have to wait for.
+/// A batch is full with so many bytes: with a slow disk, a few milliseconds that control may have
+/// to wait for.
 const BYTES_MAX: usize = 512 * 1024;
 
-/// How long the next batch waits for the commit of one that is on this master's disk: several commits in a local network.
+/// How long the next batch waits for the commit of one that is on this master's disk: several
+/// commits in a local network.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The way into the core. Cheap to clone; the last one dropped ends its task.
@@ -95,7 +99,8 @@ impl Queues {
             }
         }
         batch.append(&mut rest);
-        // A caller that gave up was told that the outcome is unknown, so its proposal may be dropped.
+        // A caller that gave up was told that the outcome is unknown, so its proposal may be
+        // dropped.
         batch.retain(|waiting| !waiting.answer.is_closed());
         Some(batch)
     }
@@ -116,10 +121,13 @@ async fn run(raft: Raft, mut queues: Queues) {
         let Some(batch) = batch else { break };
         let Some(last) = batch.last() else { continue };
         under_way.set(overdue(last.logged.mark()).fuse());
-        let entries: Vec<_> = batch.into_iter().map(|waiting| waiting.logged.for_writer(waiting.answer)).collect();
+        let entries: Vec<_> =
+            batch.into_iter().map(|waiting| waiting.logged.for_writer(waiting.answer)).collect();
         match raft.client_write_many(entries.clone()).await {
             Ok(results) => landing.push(land(results, entries)),
-            Err(fatal) => entries.iter().for_each(|entry| entry.answer(Err(GroupError::Stopped(fatal.to_string())))),
+            Err(fatal) => entries
+                .iter()
+                .for_each(|entry| entry.answer(Err(GroupError::Stopped(fatal.to_string())))),
         }
     }
     while landing.next().await.is_some() {}
@@ -135,9 +143,13 @@ async fn overdue(mark: oneshot::Receiver<()>) {
 
 /// Ends when a batch is applied or refused, and answers the writers that apply has not answered.
 ///
-/// A core that stops says so once and ends the stream there, however many still wait: the rest hear that nothing is known. The stream
-/// is fused, since openraft's panics when it is asked again after its end.
-async fn land(results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>, entries: Vec<Logged>) {
+/// A core that stops says so once and ends the stream there, however many still wait: the rest hear
+/// that nothing is known. The stream is fused, since openraft's panics when it is asked again after
+/// its end.
+async fn land(
+    results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>,
+    entries: Vec<Logged>,
+) {
     let mut results = results.fuse();
     for entry in entries {
         let outcome = match results.next().await {
@@ -149,9 +161,10 @@ async fn land(results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types
                 Err(GroupError::Membership(error.to_string()))
             }
             // Preconditions belong to another kind of write, which is never asked for here.
-            Some(Ok(Err(ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_)))) | None => {
-                Err(GroupError::Unknown)
-            }
+            Some(Ok(Err(
+                ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_),
+            )))
+            | None => Err(GroupError::Unknown),
             Some(Err(fatal)) => Err(GroupError::Stopped(fatal.to_string())),
         };
         entry.answer(outcome);
@@ -162,14 +175,17 @@ async fn land(results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types
 mod tests {
     use super::*;
 
-    /// As openraft's: one that is answered with an error is the last one, and nothing may be asked after the end.
+    /// As openraft's: one that is answered with an error is the last one, and nothing may be asked
+    /// after the end.
     fn stopping(good: usize) -> BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>> {
         Box::pin(futures::stream::unfold(Some(good), |left| async move {
             let left = left?;
             match left {
                 0 => Some((Err(Fatal::Stopped), None)),
                 _ => Some((
-                    Ok(Err(ClientWriteError::ForwardToLeader(openraft::error::ForwardToLeader::empty()))),
+                    Ok(Err(ClientWriteError::ForwardToLeader(
+                        openraft::error::ForwardToLeader::empty(),
+                    ))),
                     Some(left - 1),
                 )),
             }
@@ -179,14 +195,21 @@ mod tests {
     #[tokio::test]
     async fn everyone_of_a_batch_is_answered_when_the_core_stops_in_its_middle() {
         let (answers, waiting): (Vec<_>, Vec<_>) = (0..6).map(|_| oneshot::channel()).unzip();
-        let entries = answers.into_iter().map(|writer| Logged::from_bytes(Vec::new()).for_writer(writer));
+        let entries =
+            answers.into_iter().map(|writer| Logged::from_bytes(Vec::new()).for_writer(writer));
         land(stopping(2), entries.collect()).await;
         let mut heard = Vec::new();
         for answered in waiting {
             heard.push(answered.await.expect("an answer"));
         }
-        assert!(heard[..2].iter().all(|heard| matches!(heard, Err(GroupError::NotLeader(None)))), "{heard:?}");
+        assert!(
+            heard[..2].iter().all(|heard| matches!(heard, Err(GroupError::NotLeader(None)))),
+            "{heard:?}"
+        );
         assert!(matches!(heard[2], Err(GroupError::Stopped(_))), "{heard:?}");
-        assert!(heard[3..].iter().all(|heard| matches!(heard, Err(GroupError::Unknown))), "{heard:?}");
+        assert!(
+            heard[3..].iter().all(|heard| matches!(heard, Err(GroupError::Unknown))),
+            "{heard:?}"
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Keeps the log short by its bytes.
 //!
-//! openraft snapshots and purges by numbers of entries. An entry may have half a megabyte, so that does not bound the disk.
-//! This module adds two limits in bytes: one on the entries since the last snapshot, which makes the next one due, and one on
-//! the entries that are kept below a snapshot.
+//! openraft snapshots and purges by numbers of entries. An entry may have half a megabyte, so that
+//! does not bound the disk. This module adds two limits in bytes: one on the entries since the last
+//! snapshot, which makes the next one due, and one on the entries that are kept below a snapshot.
 
 use super::group::{Group, GroupError};
 use saltern_store::StoreError;
@@ -32,14 +32,18 @@ struct LogSize {
 impl LogSize {
     fn due(&self, compact_bytes: u64) -> Compaction {
         let purge = self.leaving.min(self.snapshot);
-        Compaction { snapshot: self.behind > compact_bytes, purge: (purge > self.purged).then_some(purge) }
+        Compaction {
+            snapshot: self.behind > compact_bytes,
+            purge: (purge > self.purged).then_some(purge),
+        }
     }
 }
 
 impl Group {
     /// Does what is due. Returns at once: snapshots are made, and entries go, by themselves.
     pub async fn compact(&self) -> Result<Compaction, GroupError> {
-        let snapshot = self.machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);
+        let snapshot =
+            self.machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);
         let size = LogSize {
             snapshot,
             purged: self.log.purged().map_or(0, |purged| purged.index),
@@ -51,7 +55,11 @@ impl Group {
             self.snapshot().await?;
         }
         if let Some(upto) = due.purge {
-            self.raft.trigger().purge_log(upto).await.map_err(|error| GroupError::Stopped(error.to_string()))?;
+            self.raft
+                .trigger()
+                .purge_log(upto)
+                .await
+                .map_err(|error| GroupError::Stopped(error.to_string()))?;
         }
         Ok(due)
     }
@@ -61,7 +69,8 @@ impl Group {
         self.log.bytes()
     }
 
-    /// Gives the disk back what purged entries took, if that is worth it. Takes a while, on a thread for such work.
+    /// Gives the disk back what purged entries took, if that is worth it. Takes a while, on a
+    /// thread for such work.
     pub async fn reclaim_log(&self) -> Result<bool, StoreError> {
         let log = self.log.clone();
         self.machine.disk_work().run(move || log.reclaim()).await.unwrap_or(Ok(false))
@@ -74,7 +83,9 @@ mod tests {
 
     #[test]
     fn what_a_snapshot_covers_goes_and_nothing_else() {
-        let size = |snapshot, purged, behind, leaving| LogSize { snapshot, purged, behind, leaving }.due(100);
+        let size = |snapshot, purged, behind, leaving| {
+            LogSize { snapshot, purged, behind, leaving }.due(100)
+        };
         let nothing = Compaction { snapshot: false, purge: None };
         assert_eq!(size(50, 10, 100, 0), nothing);
         assert_eq!(size(50, 10, 101, 0), Compaction { snapshot: true, purge: None });

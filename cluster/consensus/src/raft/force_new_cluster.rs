@@ -5,12 +5,14 @@
 //!                          └──────── written together, under a new, higher term ────────────┘
 //! ```
 //!
-//! The next start of the core finds itself the only voter, wins an election of one, and with its first entry commits
-//! everything before it: also entries that the log held and that are not known to have been committed.
+//! The next start of the core finds itself the only voter, wins an election of one, and with its
+//! first entry commits everything before it: also entries that the log held and that are not known
+//! to have been committed.
 //!
-//! **Invariants.** Nothing of the log is removed or rewritten; the new entries go through [`Log::append`] in one call, so that
-//! all are there after a crash or none, and the durable mark knows of them. The term is above every one that this
-//! master has voted in, so that no leader of the former group ever gave these positions to other entries here.
+//! **Invariants.** Nothing of the log is removed or rewritten; the new entries go through
+//! [`Log::append`] in one call, so that all are there after a crash or none, and the durable mark
+//! knows of them. The term is above every one that this master has voted in, so that no leader of
+//! the former group ever gave these positions to other entries here.
 
 use super::machine::items;
 use super::types::{Entry, LogId, LogRecord, Logged, Membership, Types, Vote, pack, unpack};
@@ -57,9 +59,11 @@ pub struct Extent {
     pub last: u64,
     /// The term of the leader that wrote that entry.
     pub last_term: u64,
-    /// The stamp of the last proposal in the log: when it was made, in the truth's time. Zero if the log holds none.
+    /// The stamp of the last proposal in the log: when it was made, in the truth's time. Zero if
+    /// the log holds none.
     pub last_stamp: LogicalTime,
-    /// The last entry that it knows to be committed. It may have been told of more that did not reach its disk.
+    /// The last entry that it knows to be committed. It may have been told of more that did not
+    /// reach its disk.
     pub committed: u64,
     /// The last entry in its tables.
     pub applied: u64,
@@ -75,11 +79,18 @@ pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewCl
         let what = what.to_owned();
         move |cause: String| ForceNewClusterError::Unreadable { what, cause }
     };
-    let vote: Option<Vote> = log.vote().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable("the vote"))?;
-    let committed: Option<LogId> =
-        log.committed().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable("the committed position"))?;
-    let held: Option<Membership> =
-        state.membership().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable("the membership"))?;
+    let vote: Option<Vote> =
+        log.vote().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable("the vote"))?;
+    let committed: Option<LogId> = log
+        .committed()
+        .map(|bytes| unpack(&bytes))
+        .transpose()
+        .map_err(unreadable("the committed position"))?;
+    let held: Option<Membership> = state
+        .membership()
+        .map(|bytes| unpack(&bytes))
+        .transpose()
+        .map_err(unreadable("the membership"))?;
     let mut membership = held.map(|held| held.membership().clone()).unwrap_or_default();
     let mut last_stamp = LogicalTime::ZERO;
     each(log, state.applied_index() + 1, |entry| {
@@ -87,7 +98,8 @@ pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewCl
             EntryPayload::Membership(newer) => membership = newer.clone(),
             EntryPayload::Normal(logged) => {
                 let unreadable = unreadable(&format!("log entry {}", entry.log_id.index()));
-                last_stamp = logged.proposal().map_err(|error| unreadable(error.to_string()))?.stamp;
+                last_stamp =
+                    logged.proposal().map_err(|error| unreadable(error.to_string()))?.stamp;
             }
             EntryPayload::Blank => {}
         }
@@ -109,9 +121,11 @@ pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewCl
 
 /// Position of the last entry that the log or the state holds.
 fn end(log: &Log<LogRecord>, state: &Tables) -> Result<Option<LogId>, ForceNewClusterError> {
-    let unreadable = |cause| ForceNewClusterError::Unreadable { what: "the log's beginning".into(), cause };
+    let unreadable =
+        |cause| ForceNewClusterError::Unreadable { what: "the log's beginning".into(), cause };
     let last = log.last()?.map(|record| record.0.log_id);
-    let purged = log.purged().map(|purged| unpack(&purged.position)).transpose().map_err(unreadable)?;
+    let purged =
+        log.purged().map(|purged| unpack(&purged.position)).transpose().map_err(unreadable)?;
     let applied = state.position().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable)?;
     Ok([last, purged, applied].into_iter().flatten().max())
 }
@@ -133,8 +147,8 @@ fn each(
     }
 }
 
-/// Applies every entry of the log that `copy` has not applied, committed or not: what the log will have made once it is
-/// carried on.
+/// Applies every entry of the log that `copy` has not applied, committed or not: what the log will
+/// have made once it is carried on.
 pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), ForceNewClusterError> {
     each(log, copy.applied_index() + 1, |entry| {
         copy.apply(&items(copy, std::slice::from_ref(entry))?)?;
@@ -151,7 +165,8 @@ pub fn begin(log: &Log<LogRecord>, state: &Tables) -> Result<(), ForceNewCluster
     Ok(synced(|done| log.purge(state.applied_index(), position, done))?)
 }
 
-/// Writes that `alone`, reached at `mesh`, is the only voter from here on, and behind it `force_new_cluster`. The index of the last entry.
+/// Writes that `alone`, reached at `mesh`, is the only voter from here on, and behind it
+/// `force_new_cluster`. The index of the last entry.
 pub fn carry_on(
     log: &Log<LogRecord>,
     state: &Tables,
@@ -162,20 +177,30 @@ pub fn carry_on(
     let extent = extent(log, state)?;
     let term = extent.term.max(extent.last_term) + 1;
     synced(|done| log.save_vote(pack(&Vote::new(term, alone.0)), done))?;
-    if log.last_index().or(log.purged().map(|purged| purged.index)).unwrap_or(0) < state.applied_index() {
-        // What a majority held was applied before this machine's own write of it was done: the log goes on behind it, as it
-        // does when a core starts.
+    if log.last_index().or(log.purged().map(|purged| purged.index)).unwrap_or(0)
+        < state.applied_index()
+    {
+        // What a majority held was applied before this machine's own write of it was done: the log
+        // goes on behind it, as it does when a core starts.
         begin(log, state)?;
     }
     let leader = LeaderIdOf::<Types>::new(term, alone.0).to_committed();
     let nodes = BTreeMap::from([(alone.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
-    let membership = openraft::Membership::new(vec![BTreeSet::from([alone.0])], nodes)
-        .map_err(|error| ForceNewClusterError::Unreadable { what: "the new membership".into(), cause: error.to_string() })?;
+    let membership =
+        openraft::Membership::new(vec![BTreeSet::from([alone.0])], nodes).map_err(|error| {
+            ForceNewClusterError::Unreadable {
+                what: "the new membership".into(),
+                cause: error.to_string(),
+            }
+        })?;
     let at = |offset| LogId::new(leader.clone(), extent.last + offset);
-    let proposals = force_new_cluster.into_iter().map(|proposal| EntryPayload::Normal(Logged::new(proposal)));
+    let proposals =
+        force_new_cluster.into_iter().map(|proposal| EntryPayload::Normal(Logged::new(proposal)));
     let payloads = std::iter::once(EntryPayload::Membership(membership)).chain(proposals);
-    let entries: Vec<_> =
-        payloads.zip(1_u64..).map(|(payload, offset)| LogRecord(Entry::new(at(offset), payload))).collect();
+    let entries: Vec<_> = payloads
+        .zip(1_u64..)
+        .map(|(payload, offset)| LogRecord(Entry::new(at(offset), payload)))
+        .collect();
     let last = extent.last + entries.len() as u64;
     synced(|done| log.append(entries, done))?;
     Ok(last)

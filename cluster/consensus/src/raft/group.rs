@@ -19,25 +19,27 @@ use saltern_store::Log;
 use saltern_store::command::Proposal;
 use saltern_store::kv::Pressure;
 use saltern_wire::io::{Address, Clock};
-use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::profile::Timing;
-use saltern_wire::{MasterId, LogIndex};
+use saltern_wire::testing::planted::{self, Planted};
+use saltern_wire::{LogIndex, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Entries that a snapshot leaves in the log, so that a master that was away for a moment needs no snapshot.
+/// Entries that a snapshot leaves in the log, so that a master that was away for a moment needs no
+/// snapshot.
 const LOG_KEEP: u64 = 2_000;
 
-/// Bytes of the log after which a snapshot is due: what a restart applies again, and what stands on the disk beside the state.
+/// Bytes of the log after which a snapshot is due: what a restart applies again, and what stands on
+/// the disk beside the state.
 const LOG_COMPACT_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Bytes that a snapshot leaves in the log at most: minutes of an ordinary load.
 const LOG_KEEP_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Shortest wait for a change. Every write that the core refuses changes its metrics as well: a caller that retries on every
-/// change would never rest while there is no quorum.
+/// Shortest wait for a change. Every write that the core refuses changes its metrics as well: a
+/// caller that retries on every change would never rest while there is no quorum.
 const REST: Duration = Duration::from_millis(2);
 
 /// Timing and compaction of the group.
@@ -129,7 +131,8 @@ pub struct LeaderState {
     pub voters: BTreeSet<MasterId>,
     /// Learners of the newest membership.
     pub learners: BTreeSet<MasterId>,
-    /// Whether the newest membership is the first half of a change: both the old and the new voters have to agree.
+    /// Whether the newest membership is the first half of a change: both the old and the new voters
+    /// have to agree.
     pub joint: bool,
     /// If this member leads: the newest index each other member has.
     pub matched: BTreeMap<MasterId, Option<u64>>,
@@ -151,7 +154,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts the core over an open log and state. `service` answers the other masters; the mesh server is given it.
+    /// Starts the core over an open log and state. `service` answers the other masters; the mesh
+    /// server is given it.
     pub async fn start(
         id: MasterId,
         config: GroupConfig,
@@ -160,17 +164,36 @@ impl Group {
         machine: Machine,
         clock: Arc<dyn Clock>,
     ) -> Result<(Self, Arc<RaftService>), GroupError> {
-        let raft_config = raft_config(&config).validate().map_err(|error| GroupError::Config(error.to_string()))?;
+        let raft_config = raft_config(&config)
+            .validate()
+            .map_err(|error| GroupError::Config(error.to_string()))?;
         let meters = Arc::new(Meters::default());
-        let network = NetworkFactory::new(Arc::clone(&mesh), machine.clone(), Arc::clone(&clock), Arc::clone(&meters));
+        let network = NetworkFactory::new(
+            Arc::clone(&mesh),
+            machine.clone(),
+            Arc::clone(&clock),
+            Arc::clone(&meters),
+        );
         let raft_log = RaftLog::new(log.clone(), machine.disk_work().clone());
         let raft = Raft::new(id.0, Arc::new(raft_config), network, raft_log, machine.clone())
             .await
             .map_err(|error| GroupError::Stopped(error.to_string()))?;
         let leader_contact = Arc::new(LeaderContact::new(config.lease(), Arc::clone(&clock)));
         let metrics_view = MetricsView::follow(&raft);
-        tokio::spawn(timers::run(raft.clone(), metrics_view.clone(), Arc::clone(&leader_contact), Arc::clone(&clock)));
-        let guard = RestartGuard::start(&raft, metrics_view.clone(), Arc::clone(&leader_contact), mesh, clock).await;
+        tokio::spawn(timers::run(
+            raft.clone(),
+            metrics_view.clone(),
+            Arc::clone(&leader_contact),
+            Arc::clone(&clock),
+        ));
+        let guard = RestartGuard::start(
+            &raft,
+            metrics_view.clone(),
+            Arc::clone(&leader_contact),
+            mesh,
+            clock,
+        )
+        .await;
         let guard = guard.map_err(|error| GroupError::Stopped(error.to_string()))?;
         let service = RaftService::new(
             raft.clone(),
@@ -182,21 +205,39 @@ impl Group {
         );
         let batcher = ProposalBatcher::start(raft.clone());
         Ok((
-            Self { batcher, raft, machine, log, meters, leader_contact, metrics_view, config: Arc::new(config) },
+            Self {
+                batcher,
+                raft,
+                machine,
+                log,
+                meters,
+                leader_contact,
+                metrics_view,
+                config: Arc::new(config),
+            },
             Arc::new(service),
         ))
     }
 
     /// Makes this member the first of a new group. Harmless on a member of a group.
     pub async fn bootstrap(&self, id: MasterId, mesh: &Address) -> Result<(), GroupError> {
-        if self.raft.is_initialized().await.map_err(|error| GroupError::Stopped(error.to_string()))? {
+        if self
+            .raft
+            .is_initialized()
+            .await
+            .map_err(|error| GroupError::Stopped(error.to_string()))?
+        {
             return Ok(());
         }
         let members = BTreeMap::from([(id.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
-        self.raft.initialize(members).await.map_err(|error| GroupError::Membership(error.to_string()))
+        self.raft
+            .initialize(members)
+            .await
+            .map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Writes a proposal, if this member leads; returns once it is committed and applied here. `bulk` lets others go first.
+    /// Writes a proposal, if this member leads; returns once it is committed and applied here.
+    /// `bulk` lets others go first.
     pub async fn write(&self, proposal: Proposal, bulk: bool) -> Result<Written, GroupError> {
         if planted::is(Planted::FanOutBeforeCommit) && self.leading().is_self {
             self.machine.announce(&proposal);
@@ -206,10 +247,14 @@ impl Group {
 
     /// A no-op round trip through the Raft core, as a health check.
     pub async fn pulse(&self) -> Result<(), GroupError> {
-        self.raft.with_raft_state(|_| ()).await.map_err(|error| GroupError::Stopped(error.to_string()))
+        self.raft
+            .with_raft_state(|_| ())
+            .await
+            .map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
-    /// ReadIndex, if this member leads: an index at or above everything that was acknowledged before the call.
+    /// ReadIndex, if this member leads: an index at or above everything that was acknowledged
+    /// before the call.
     pub async fn read_index(&self) -> Result<LogIndex, GroupError> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(LogIndex(read.index())),
@@ -217,17 +262,23 @@ impl Group {
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(GroupError::NotLeader(to.leader_id.map(MasterId)))
             }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(GroupError::NoQuorum),
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+                Err(GroupError::NoQuorum)
+            }
         }
     }
 
     /// Adds a learner that is reached at `mesh`; returns at once, replication goes on by itself.
     pub async fn add_learner(&self, id: MasterId, mesh: &Address) -> Result<(), GroupError> {
-        let added = self.raft.add_learner(id.0, openraft::impls::BasicNode::new(mesh.to_string()), false).await;
+        let added = self
+            .raft
+            .add_learner(id.0, openraft::impls::BasicNode::new(mesh.to_string()), false)
+            .await;
         added.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Makes exactly `voters` vote, in one step; any other former voter stays as a learner. Each new one must be a learner.
+    /// Makes exactly `voters` vote, in one step; any other former voter stays as a learner. Each
+    /// new one must be a learner.
     pub async fn set_voters(&self, voters: BTreeSet<MasterId>) -> Result<(), GroupError> {
         let change = ChangeMembers::ReplaceAllVoters(voters.into_iter().map(|id| id.0).collect());
         let changed = self.raft.change_membership(change, true).await;
@@ -236,7 +287,8 @@ impl Group {
 
     /// Finishes a change of the voters whose leader died between its two entries.
     pub async fn settle_voters(&self) -> Result<(), GroupError> {
-        let changed = self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
+        let changed =
+            self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
         changed.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
@@ -251,14 +303,22 @@ impl Group {
     pub async fn remove(&self, id: MasterId) -> Result<(), GroupError> {
         let gone = BTreeSet::from([id.0]);
         let votes = self.leader_state().voters.contains(&id);
-        let change = if votes { ChangeMembers::RemoveVoters(gone) } else { ChangeMembers::RemoveNodes(gone) };
+        let change = if votes {
+            ChangeMembers::RemoveVoters(gone)
+        } else {
+            ChangeMembers::RemoveNodes(gone)
+        };
         let changed = self.raft.change_membership(change, false).await;
         changed.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
     /// Asks `to` to lead instead of this member.
     pub async fn transfer(&self, to: MasterId) -> Result<(), GroupError> {
-        self.raft.trigger().transfer_leader(to.0).await.map_err(|error| GroupError::Stopped(error.to_string()))
+        self.raft
+            .trigger()
+            .transfer_leader(to.0)
+            .await
+            .map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
     /// Takes a snapshot soon.
@@ -293,12 +353,15 @@ impl Group {
             voters: ids(membership.voter_ids().collect()),
             learners: ids(membership.learner_ids().collect()),
             joint: membership.get_joint_config().len() > 1,
-            matched: matched.map(|(id, log)| (MasterId(*id), log.as_ref().map(|log| log.index()))).collect(),
+            matched: matched
+                .map(|(id, log)| (MasterId(*id), log.as_ref().map(|log| log.index())))
+                .collect(),
             stopped: metrics.running_state.as_ref().err().map(ToString::to_string),
         }
     }
 
-    /// Waits until something about [`Group::leader_state`] changed, at most `within` and at least [`REST`].
+    /// Waits until something about [`Group::leader_state`] changed, at most `within` and at least
+    /// [`REST`].
     pub async fn changed(&self, within: Duration) {
         let changed = self.metrics_view.changed();
         let rest = REST.min(within);
@@ -316,13 +379,14 @@ impl Group {
         self.leader_contact.heard()
     }
 
-    /// Since when a leader has been heard without a gap; zero if none ever was. Changes with the end of each gap.
+    /// Since when a leader has been heard without a gap; zero if none ever was. Changes with the
+    /// end of each gap.
     pub fn heard_since(&self) -> watch::Receiver<Duration> {
         self.leader_contact.since()
     }
 
-    /// Until when this member's copy was current at least, by what its leader says and what is applied here; `None` while no
-    /// leader has said so since the last gap.
+    /// Until when this member's copy was current at least, by what its leader says and what is
+    /// applied here; `None` while no leader has said so since the last gap.
     pub fn current(&self) -> Option<Duration> {
         self.leader_contact.current(self.machine.tables().applied_index())
     }
@@ -363,7 +427,8 @@ fn raft_config(config: &GroupConfig) -> Config {
         election_timeout_max: config.election_ms_max,
         // The restart guard switches elections on.
         enable_elect: false,
-        // A follower that was put back to an older copy gets its entries again; the restart guard holds its vote meanwhile.
+        // A follower that was put back to an older copy gets its entries again; the restart guard
+        // holds its vote meanwhile.
         allow_log_reversion: Some(true),
         enable_pre_vote: Some(true),
         // Without it a partial partition can leave the cluster without a leader.
@@ -374,11 +439,12 @@ fn raft_config(config: &GroupConfig) -> Config {
         // A follower that lags by less than this catches up from the log.
         replication_lag_threshold: config.snapshot_entries * 2,
         max_payload_entries: 256,
-        // A leader sends entries while it writes them. One that died in between and led on in its old term would give the
-        // same positions to other entries than its followers hold, and no member could tell: it has to win a new term.
+        // A leader sends entries while it writes them. One that died in between and led on in its
+        // old term would give the same positions to other entries than its followers hold, and no
+        // member could tell: it has to win a new term.
         enable_leader_restore: Some(false),
-        // The core waits where there is no room, and hears no heartbeat meanwhile. A word to the state is a few dozen bytes: the entries
-        // stay in the log.
+        // The core waits where there is no room, and hears no heartbeat meanwhile. A word to the
+        // state is a few dozen bytes: the entries stay in the log.
         state_machine_channel_size: Some(65_536),
         // A log that is kept short is purged as often as snapshots are made.
         purge_batch_size: config.snapshot_entries.clamp(1, 256),

@@ -4,29 +4,31 @@
 //!   heartbeat at t, "committed up to c" ──▶ (c, t) ──▶ applied ≥ c: this copy was current at t
 //! ```
 //!
-//! **Invariants.** Only what a leader says of entries of its own term is noted: a leader that has committed none yet may know
-//! less than its predecessor acknowledged. Notes are forgotten with every gap in what is heard, because what is read after one
-//! may be old. Dropping a note makes the copy look older, never younger.
+//! **Invariants.** Only what a leader says of entries of its own term is noted: a leader that has
+//! committed none yet may know less than its predecessor acknowledged. Notes are forgotten with
+//! every gap in what is heard, because what is read after one may be old. Dropping a note makes the
+//! copy look older, never younger.
 
 use parking_lot::Mutex;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// Notes that are kept of one lease.
 const NOTES_A_LEASE: u32 = 16;
 
-/// Notes that are kept. Older ones matter only to a member that has applied nothing new for all of them.
+/// Notes that are kept. Older ones matter only to a member that has applied nothing new for all of
+/// them.
 const NOTES_MAX: usize = 64;
 
 /// When a leader was heard, in this process's monotonic time; zero if never.
 ///
-/// What is heard may be old: a frozen process reads what was sent to it before, and a link that was cut delivers what it
-/// kept. Without a gap nothing is older than the silence that makes one.
+/// What is heard may be old: a frozen process reads what was sent to it before, and a link that was
+/// cut delivers what it kept. Without a gap nothing is older than the silence that makes one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Heard {
     /// Last.
@@ -35,7 +37,8 @@ pub struct Heard {
     pub since: Duration,
 }
 
-/// What a leader said, and when that came in. The core may take it much later, while it waits for a disk.
+/// What a leader said, and when that came in. The core may take it much later, while it waits for a
+/// disk.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Word {
     /// Up to where it had committed; `None` if it had committed nothing in its own term yet.
@@ -43,7 +46,8 @@ pub(super) struct Word {
     at: Duration,
 }
 
-/// Tracks contact with the leader. Updated by the receiving side of Raft's messages, asked by every session.
+/// Tracks contact with the leader. Updated by the receiving side of Raft's messages, asked by every
+/// session.
 ///
 /// The writer never waits for readers, except at the end of a gap.
 pub struct LeaderContact {
@@ -60,7 +64,13 @@ pub struct LeaderContact {
 impl LeaderContact {
     /// No leader was heard yet.
     pub(super) fn new(silence_max: Duration, clock: Arc<dyn Clock>) -> Self {
-        Self { at: AtomicU64::new(0), since: watch::Sender::default(), told: Mutex::default(), silence_max, clock }
+        Self {
+            at: AtomicU64::new(0),
+            since: watch::Sender::default(),
+            told: Mutex::default(),
+            silence_max,
+            clock,
+        }
     }
 
     /// What a leader says that has just come in; it is heard once the core has taken it.
@@ -71,14 +81,16 @@ impl LeaderContact {
     /// A leader is heard.
     pub(super) fn hear(&self, word: Word) {
         let now = self.clock.monotonic();
-        // A note that is dropped because a reader holds the lock makes the copy look older for a moment.
+        // A note that is dropped because a reader holds the lock makes the copy look older for a
+        // moment.
         let mut told = self.told.try_lock();
         if self.is_gap(now) {
             let told = told.get_or_insert_with(|| self.told.lock());
             // Another stream may have ended it meanwhile.
             if self.is_gap(now) {
                 told.forget();
-                // Before the time: a reader that sees the new time takes nothing for fresh that was read before the gap.
+                // Before the time: a reader that sees the new time takes nothing for fresh that was
+                // read before the gap.
                 self.since.send_replace(now);
             }
         }
@@ -123,14 +135,17 @@ struct CommitNotes {
 }
 
 impl CommitNotes {
-    /// At `at` a leader said that it had committed up to `committed`. Notes closer together than `apart` become one.
+    /// At `at` a leader said that it had committed up to `committed`. Notes closer together than
+    /// `apart` become one.
     fn note(&mut self, committed: u64, at: Duration, apart: Duration) {
         let before = self.notes.len().checked_sub(2).map(|place| self.notes[place]);
         match self.notes.back_mut() {
             // Heartbeats and entries have connections of their own, and may overtake each other.
             Some(last) if at < last.1 => {}
             Some(last) if committed <= last.0 => last.1 = at,
-            Some(last) if before.is_some_and(|before| at.saturating_sub(before.1) < apart) => *last = (committed, at),
+            Some(last) if before.is_some_and(|before| at.saturating_sub(before.1) < apart) => {
+                *last = (committed, at)
+            }
             _ => {
                 if self.notes.len() == NOTES_MAX {
                     self.notes.pop_front();

@@ -13,7 +13,8 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 
-/// Most bytes of entries that are read for one append message, well below the limit of a mesh message.
+/// Most bytes of entries that are read for one append message, well below the limit of a mesh
+/// message.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The log of this master.
@@ -29,14 +30,19 @@ impl RaftLog {
         Self { log, disk_work }
     }
 
-    /// As many entries as fit one message. Another thread reads the disk: the group's has heartbeats to send.
+    /// As many entries as fit one message. Another thread reads the disk: the group's has
+    /// heartbeats to send.
     async fn read_piece(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let log = self.clone();
         let read = move || log.read(start..end, Some(READ_BYTES_MAX));
         if self.log.is_cached(start) { read() } else { self.disk_work.run(read).await? }
     }
 
-    fn read(&self, range: impl RangeBounds<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
+    fn read(
+        &self,
+        range: impl RangeBounds<u64>,
+        bytes_max: Option<usize>,
+    ) -> io::Result<Vec<Entry>> {
         let (start, end) = ends(&range);
         let records = self.log.read(start..end, bytes_max).map_err(fatal)?;
         Ok(records.into_iter().map(|record| record.0).collect())
@@ -63,7 +69,9 @@ fn fatal(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(error.to_string())
 }
 
-fn read_packed<T: serde::Serialize + serde::de::DeserializeOwned>(bytes: Option<Vec<u8>>) -> io::Result<Option<T>> {
+fn read_packed<T: serde::Serialize + serde::de::DeserializeOwned>(
+    bytes: Option<Vec<u8>>,
+) -> io::Result<Option<T>> {
     bytes.map(|bytes| unpack(&bytes).map_err(fatal)).transpose()
 }
 
@@ -86,24 +94,35 @@ impl RaftLogReader<Types> for RaftLog {
     }
 
     /// Piece by piece: what a master that was away has to apply may be larger than its memory.
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = ends(&range);
-        let pieces = futures::stream::try_unfold((self.clone(), start), move |(log, start)| async move {
-            if start >= end {
-                return Ok(None);
-            }
-            let piece = log.read_piece(start, end).await?;
-            // The reader finds less than was asked for, and stops.
-            let next = piece.last().map_or(end, |entry| entry.log_id.index() + 1);
-            Ok::<_, io::Error>(Some((futures::stream::iter(piece.into_iter().map(Ok)), (log, next))))
-        });
+        let pieces =
+            futures::stream::try_unfold((self.clone(), start), move |(log, start)| async move {
+                if start >= end {
+                    return Ok(None);
+                }
+                let piece = log.read_piece(start, end).await?;
+                // The reader finds less than was asked for, and stops.
+                let next = piece.last().map_or(end, |entry| entry.log_id.index() + 1);
+                Ok::<_, io::Error>(Some((
+                    futures::stream::iter(piece.into_iter().map(Ok)),
+                    (log, next),
+                )))
+            });
         Box::pin(pieces.try_flatten())
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, io::Error> {
         self.read_piece(start, end).await
     }
 
@@ -116,9 +135,13 @@ impl RaftLogStorage<Types> for RaftLog {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
-        let last_purged_log_id: Option<LogId> = read_packed(self.log.purged().map(|purged| purged.position))?;
+        let last_purged_log_id: Option<LogId> =
+            read_packed(self.log.purged().map(|purged| purged.position))?;
         let last = self.log.last().map_err(fatal)?.map(|record| record.0.log_id);
-        Ok(LogState { last_log_id: last.or_else(|| last_purged_log_id.clone()), last_purged_log_id })
+        Ok(LogState {
+            last_log_id: last.or_else(|| last_purged_log_id.clone()),
+            last_purged_log_id,
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -152,11 +175,13 @@ impl RaftLogStorage<Types> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let records: Vec<LogRecord> = entries.into_iter().map(LogRecord).collect();
-        let marks: Vec<_> = records.iter().filter_map(|record| logged(&record.0)?.take_mark()).collect();
+        let marks: Vec<_> =
+            records.iter().filter_map(|record| logged(&record.0)?.take_mark()).collect();
         let done = move |result| {
             callback.io_completed(result);
             for mark in marks {
-                // The one who waits for it may have gone; a log that failed stops the core by its own result.
+                // The one who waits for it may have gone; a log that failed stops the core by its
+                // own result.
                 let _ = mark.send(());
             }
         };

@@ -1,14 +1,21 @@
-//! openraft's view of [`saltern_store::Tables`]: applies what is committed, and builds and installs snapshots.
+//! openraft's view of [`saltern_store::Tables`]: applies what is committed, and builds and installs
+//! snapshots.
 
 use crate::raft::subscribers::{Filter, LAG_MAX, Observer, Subscribers};
-use crate::raft::types::{Entry, LogId, Logged, Membership, SnapshotMeta, Types, Written, pack, unpack};
+use crate::raft::types::{
+    Entry, LogId, Logged, Membership, SnapshotMeta, Types, Written, pack, unpack,
+};
 use crate::space::{Level, Space};
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
-use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
+use openraft::storage::{
+    ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot,
+};
 use openraft::{EntryPayload, OptionalSend};
 use saltern_store::command::{Command, Effect, JobCommand, Proposal, Reply};
-use saltern_store::{AppliedEntry, Item, Payload, Snapshot as Files, Snapshots, StoreError, Tables};
+use saltern_store::{
+    AppliedEntry, Item, Payload, Snapshot as Files, Snapshots, StoreError, Tables,
+};
 use saltern_wire::LogIndex;
 use std::io;
 use std::sync::Arc;
@@ -16,13 +23,15 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{broadcast, watch};
 
-/// Entries that one batch carries into the state. What is ready goes together; nothing waits to fill it.
+/// Entries that one batch carries into the state. What is ready goes together; nothing waits to
+/// fill it.
 const APPLY_BATCH_MAX: usize = 256;
 
 /// Pause before a snapshot for which there was no room is tried again: room is looked at as often.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
 
-/// Bytes of entries that one batch carries into the state: readers wait for a batch, so it takes milliseconds.
+/// Bytes of entries that one batch carries into the state: readers wait for a batch, so it takes
+/// milliseconds.
 const APPLY_BYTES_MAX: usize = 1024 * 1024;
 
 /// Bytes of entries that are applied faster than a thread of their own is woken.
@@ -35,7 +44,8 @@ pub enum DiskWork {
     Threads {
         /// The process's own runtime.
         common: Handle,
-        /// A runtime with one blocking thread, which applies entries. Threads in turn would each free what the last one allocated.
+        /// A runtime with one blocking thread, which applies entries. Threads in turn would each
+        /// free what the last one allocated.
         apply: Handle,
     },
     /// In place: the simulation, which has one thread.
@@ -52,26 +62,42 @@ impl DiskWork {
     }
 
     /// Runs `work` and waits for it.
-    pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
         match self {
             Self::InPlace => Ok(work()),
-            Self::Threads { common, .. } => common.spawn_blocking(work).await.map_err(io::Error::other),
+            Self::Threads { common, .. } => {
+                common.spawn_blocking(work).await.map_err(io::Error::other)
+            }
         }
     }
 
     /// Runs `work` on the thread that applies entries.
-    async fn run_apply<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    async fn run_apply<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
         match self {
             Self::InPlace => Ok(work()),
-            Self::Threads { apply, .. } => apply.spawn_blocking(work).await.map_err(io::Error::other),
+            Self::Threads { apply, .. } => {
+                apply.spawn_blocking(work).await.map_err(io::Error::other)
+            }
         }
     }
 
-    /// Runs `work` that takes a moment on a worker of the common runtime, where the tasks that it wakes go on without a hand-over.
-    async fn run_short<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    /// Runs `work` that takes a moment on a worker of the common runtime, where the tasks that it
+    /// wakes go on without a hand-over.
+    async fn run_short<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
         match self {
             Self::InPlace => Ok(work()),
-            Self::Threads { common, .. } => common.spawn(async move { work() }).await.map_err(io::Error::other),
+            Self::Threads { common, .. } => {
+                common.spawn(async move { work() }).await.map_err(io::Error::other)
+            }
         }
     }
 }
@@ -90,9 +116,21 @@ pub struct Machine {
 
 impl Machine {
     /// Over an open state.
-    pub fn new(state: Arc<Tables>, snapshots: Arc<Snapshots>, disk_work: DiskWork, space: Space) -> Self {
+    pub fn new(
+        state: Arc<Tables>,
+        snapshots: Arc<Snapshots>,
+        disk_work: DiskWork,
+        space: Space,
+    ) -> Self {
         let applied = watch::Sender::new(state.applied_index());
-        Self { state, snapshots, disk_work, space, subscribers: Arc::new(Subscribers::new(LAG_MAX)), applied }
+        Self {
+            state,
+            snapshots,
+            disk_work,
+            space,
+            subscribers: Arc::new(Subscribers::new(LAG_MAX)),
+            applied,
+        }
     }
 
     /// Hears of every entry that is applied from now on.
@@ -100,8 +138,13 @@ impl Machine {
         self.subscribers.subscribe()
     }
 
-    /// Hears of those that have an effect which passes `filter`, and may lag behind by `lag_max` of them.
-    pub fn filtered_effects(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
+    /// Hears of those that have an effect which passes `filter`, and may lag behind by `lag_max` of
+    /// them.
+    pub fn filtered_effects(
+        &self,
+        filter: Filter,
+        lag_max: usize,
+    ) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.subscribers.subscribe_to(filter, lag_max)
     }
 
@@ -135,8 +178,8 @@ impl Machine {
         &self.disk_work
     }
 
-    /// Applies `entries` and tells of them. Never on the group's thread, however short they are: a reader that holds the state, or an
-    /// engine that holds writes, would hold up every heartbeat.
+    /// Applies `entries` and tells of them. Never on the group's thread, however short they are: a
+    /// reader that holds the state, or an engine that holds writes, would hold up every heartbeat.
     async fn apply_elsewhere(&self, entries: Vec<Entry>) -> io::Result<Vec<Written>> {
         let machine = self.clone();
         if entries.iter().filter_map(logged).map(Logged::len).sum::<usize>() <= SHORT_BYTES_MAX {
@@ -149,9 +192,12 @@ impl Machine {
                 self.disk_work.run_apply(work).await?
             };
         }
-        let work = move || io::Result::Ok((machine.apply_items(&items(&machine.state, &entries)?)?, entries));
+        let work = move || {
+            io::Result::Ok((machine.apply_items(&items(&machine.state, &entries)?)?, entries))
+        };
         let (applied, entries) = self.disk_work.run_apply(work).await??;
-        // From here: a thread of lower priority would give way to each of the many tasks that it wakes.
+        // From here: a thread of lower priority would give way to each of the many tasks that it
+        // wakes.
         Ok(self.tell(&entries, &applied))
     }
 
@@ -167,7 +213,8 @@ impl Machine {
         let mut answers = Vec::with_capacity(entries.len());
         for (entry, applied) in entries.iter().zip(applied) {
             let answer = logged(entry).map(|_| applied.applied.clone());
-            let mut written = Written { revision: LogIndex(applied.index), time: applied.time, applied: answer };
+            let mut written =
+                Written { revision: LogIndex(applied.index), time: applied.time, applied: answer };
             if let Some(writer) = logged(entry).and_then(Logged::take_writer) {
                 // It may have given up.
                 let _ = writer.send(Ok(Written { applied: written.applied.take(), ..written }));
@@ -177,14 +224,16 @@ impl Machine {
         answers
     }
 
-    /// Announces a job as open before it is committed. Only for the planted bug that publishes too early.
+    /// Announces a job as open before it is committed. Only for the planted bug that publishes too
+    /// early.
     pub(super) fn announce(&self, proposal: &Proposal) {
         let Command::Job(JobCommand::Open { job }) = &proposal.command else { return };
         let Ok(jid) = job.peek().map(|job| job.jid) else { return };
         let revision = self.state.revision();
         let time = self.state.time();
         let effects = vec![Effect::JobOpened { job: job.clone(), jid }];
-        let entry = AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
+        let entry =
+            AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
         self.subscribers.send(&[Arc::new(entry)]);
     }
 
@@ -194,13 +243,24 @@ impl Machine {
         let revision = self.state.revision();
         let time = self.state.time();
         let effects = vec![Effect::Replaced];
-        let replaced = AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
+        let replaced =
+            AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
         Ok(self.subscribers.notify_observers(vec![replaced]))
     }
 
     fn meta(&self) -> io::Result<(Option<LogId>, Membership)> {
-        let position = self.state.position().map(|bytes| unpack(&bytes)).transpose().map_err(io::Error::other)?;
-        let membership = self.state.membership().map(|bytes| unpack(&bytes)).transpose().map_err(io::Error::other)?;
+        let position = self
+            .state
+            .position()
+            .map(|bytes| unpack(&bytes))
+            .transpose()
+            .map_err(io::Error::other)?;
+        let membership = self
+            .state
+            .membership()
+            .map(|bytes| unpack(&bytes))
+            .transpose()
+            .map_err(io::Error::other)?;
         Ok((position, membership.unwrap_or_default()))
     }
 
@@ -223,15 +283,16 @@ pub(super) fn logged(entry: &Entry) -> Option<&Logged> {
 
 /// Log entries for one call of [`Tables::apply`], which keeps the position of the last one only.
 pub(super) fn items(state: &Tables, entries: &[Entry]) -> io::Result<Vec<Item>> {
-    let mut items = entries.iter().map(|entry| item(state, entry)).collect::<io::Result<Vec<_>>>()?;
+    let mut items =
+        entries.iter().map(|entry| item(state, entry)).collect::<io::Result<Vec<_>>>()?;
     if let Some((item, entry)) = items.last_mut().zip(entries.last()) {
         item.position = pack(&entry.log_id);
     }
     Ok(items)
 }
 
-/// One of them, without its position. Its bytes are what was written (the log checks that), so that a command which does
-/// not decode is one of a newer build: this master stops until it is upgraded.
+/// One of them, without its position. Its bytes are what was written (the log checks that), so that
+/// a command which does not decode is one of a newer build: this master stops until it is upgraded.
 fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
     let index = entry.log_id.index();
     let payload = match &entry.payload {
@@ -242,7 +303,9 @@ fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
         }
         EntryPayload::Normal(logged) => {
             let proposal = logged.proposal();
-            Payload::Proposal(proposal.map_err(|error| io::Error::other(state.refuse_entry(index, &error)))?)
+            Payload::Proposal(
+                proposal.map_err(|error| io::Error::other(state.refuse_entry(index, &error)))?,
+            )
         }
     };
     Ok(Item { index, position: Vec::new(), payload })
@@ -281,8 +344,11 @@ impl RaftStateMachine<Types> for Machine {
         let mut batches = entries.ready_chunks(APPLY_BATCH_MAX);
         while let Some(batch) = batches.next().await {
             for piece in pieces(batch.into_iter().collect::<io::Result<_>>()?) {
-                let (entries, responders): (_, Vec<Option<ApplyResponder<Types>>>) = piece.into_iter().unzip();
-                for (responder, written) in responders.into_iter().zip(self.apply_elsewhere(entries).await?) {
+                let (entries, responders): (_, Vec<Option<ApplyResponder<Types>>>) =
+                    piece.into_iter().unzip();
+                for (responder, written) in
+                    responders.into_iter().zip(self.apply_elsewhere(entries).await?)
+                {
                     if let Some(responder) = responder {
                         responder.send(written);
                     }
@@ -296,16 +362,23 @@ impl RaftStateMachine<Types> for Machine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, _meta: &SnapshotMeta, files: Files) -> Result<(), io::Error> {
+    async fn install_snapshot(
+        &mut self,
+        _meta: &SnapshotMeta,
+        files: Files,
+    ) -> Result<(), io::Error> {
         let machine = self.clone();
-        let replaced = self.disk_work.run(move || machine.install(&files)).await?.map_err(io::Error::other)?;
+        let replaced =
+            self.disk_work.run(move || machine.install(&files)).await?.map_err(io::Error::other)?;
         self.applied.send_replace(self.state.applied_index());
         self.subscribers.send(&replaced);
         tracing::info!(index = self.state.applied_index(), "installed a snapshot");
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<Types, Files>>, io::Error> {
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> Result<Option<SnapshotOf<Types, Files>>, io::Error> {
         self.snapshots.current().map(Self::offer).transpose()
     }
 }
@@ -321,7 +394,8 @@ impl RaftSnapshotBuilder<Types> for Machine {
             let snapshots = Arc::clone(&self.snapshots);
             match self.disk_work.run(move || snapshots.create(&state)).await? {
                 Ok(files) => return Self::offer(files),
-                // An error would end the core, and nothing is lost without this snapshot: the log is kept meanwhile.
+                // An error would end the core, and nothing is lost without this snapshot: the log
+                // is kept meanwhile.
                 Err(error @ (StoreError::Full { .. } | StoreError::Descriptors { .. })) => {
                     tracing::warn!(%error, "no snapshot was made; trying again");
                     tokio::time::sleep(SNAPSHOT_RETRY).await;

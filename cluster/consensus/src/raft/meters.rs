@@ -1,7 +1,8 @@
 //! Metrics of the group's traffic: heartbeats, and snapshots on their way.
 //!
-//! Elections depend on heartbeats: one that is not answered within three quarters of its interval is as good as lost.
-//! Whatever else a master does (a snapshot made, sent, received, installed) must not show here.
+//! Elections depend on heartbeats: one that is not answered within three quarters of its interval
+//! is as good as lost. Whatever else a master does (a snapshot made, sent, received, installed)
+//! must not show here.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,10 +1,11 @@
 //! A copy of the Raft core's metrics, which every proposal and every session's ping reads.
 //!
-//! The core publishes its metrics behind a lock. A reader that is preempted while it holds that lock stalls the whole group.
-//! So one task on the group's runtime reads them, and all other tasks read the copy, which has no lock.
+//! The core publishes its metrics behind a lock. A reader that is preempted while it holds that
+//! lock stalls the whole group. So one task on the group's runtime reads them, and all other tasks
+//! read the copy, which has no lock.
 //!
-//! **Invariants.** The copy lags the core by a moment. What only grows (the time of the last quorum) looks older for it, never
-//! younger.
+//! **Invariants.** The copy lags the core by a moment. What only grows (the time of the last
+//! quorum) looks older for it, never younger.
 
 use crate::raft::types::{Raft, Types};
 use arc_swap::ArcSwap;
@@ -26,8 +27,8 @@ pub struct Leading {
     pub is_self: bool,
     /// If this member leads: how long ago a majority last answered.
     pub quorum_age: Option<Duration>,
-    /// If this member leads: whether it has applied an entry of its own term. Until then its predecessor may have acknowledged
-    /// what is not applied here.
+    /// If this member leads: whether it has applied an entry of its own term. Until then its
+    /// predecessor may have acknowledged what is not applied here.
     pub is_settled: bool,
     /// Whether the core has stopped.
     pub is_stopped: bool,
@@ -61,7 +62,9 @@ impl MetricsView {
                 let before = copy.swap(Arc::clone(&newest));
                 warn_of_lost_entries(&before, &newest);
                 tell.send_replace(());
-                let role = |of: &Metrics| (of.current_leader, of.current_term, of.state, of.running_state.is_ok());
+                let role = |of: &Metrics| {
+                    (of.current_leader, of.current_term, of.state, of.running_state.is_ok())
+                };
                 if role(&before) != role(&newest) {
                     tell_of_leader.send_replace(());
                 }
@@ -104,8 +107,9 @@ fn warn_of_lost_entries(before: &Metrics, now: &Metrics) {
             tracing::warn!(
                 master,
                 acknowledged = matched.as_ref().map(|last| last.index()),
-                "a follower has lost entries that it had acknowledged, and the leader sends them again: unless it was put back \
-                 to an older copy, its disk does not keep what it syncs"
+                "a follower has lost entries that it had acknowledged, \
+                 and the leader sends them again: unless it was put back to an older copy, \
+                 its disk does not keep what it syncs"
             );
         }
     }
@@ -116,10 +120,13 @@ impl Leading {
     pub(super) fn of(metrics: &Metrics) -> Self {
         let is_self = metrics.current_leader == Some(metrics.id) && metrics.state.is_leader();
         let mut sets = metrics.membership_config.membership().get_joint_config().iter();
-        // The only voter is its own majority at any time; no peer acknowledges its heartbeats, because it sends none.
+        // The only voter is its own majority at any time; no peer acknowledges its heartbeats,
+        // because it sends none.
         let alone = is_self && sets.all(|voters| voters.len() == 1 && voters.contains(&metrics.id));
         let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
-        let applied = metrics.last_applied.is_some_and(|last| last.committed_leader_id().term == metrics.current_term);
+        let applied = metrics
+            .last_applied
+            .is_some_and(|last| last.committed_leader_id().term == metrics.current_term);
         Self {
             leader: metrics.current_leader.map(MasterId),
             term: metrics.current_term,

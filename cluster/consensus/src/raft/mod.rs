@@ -7,14 +7,16 @@
 //!   other masters ◀── network / service: append streams, heartbeats and votes, snapshots
 //! ```
 //!
-//! **Invariants.** An append is acknowledged only after its fsync. Pre-vote and leader transfer are real messages here;
-//! openraft's defaults for both silently do nothing. A stream of appends ends with the end of its responses, never with an
-//! error made up from it. A storage error stops the process: a master that cannot trust its disk must not vote.
+//! **Invariants.** An append is acknowledged only after its fsync. Pre-vote and leader transfer are
+//! real messages here; openraft's defaults for both silently do nothing. A stream of appends ends
+//! with the end of its responses, never with an error made up from it. A storage error stops the
+//! process: a master that cannot trust its disk must not vote.
 //!
 //! **Caveat.** openraft is an alpha, pinned exactly; `jepsen/` is the gate for every update of it.
 
 mod batch;
 pub mod compaction;
+pub mod force_new_cluster;
 pub mod group;
 mod leader_contact;
 pub mod log;
@@ -23,7 +25,6 @@ pub mod meters;
 mod metrics_view;
 pub mod network;
 mod piggyback;
-pub mod force_new_cluster;
 mod restart;
 pub mod runtime;
 pub mod service;

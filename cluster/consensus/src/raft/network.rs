@@ -1,5 +1,5 @@
-//! How openraft reaches one other master: entries on a connection of their own, heartbeats and votes on a second, snapshots on a
-//! third.
+//! How openraft reaches one other master: entries on a connection of their own, heartbeats and
+//! votes on a second, snapshots on a third.
 
 use crate::mesh::message::{Channel, RaftCall, Request, Response};
 use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
@@ -15,8 +15,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
 use parking_lot::Mutex;
@@ -36,10 +36,12 @@ const APPENDS_IN_FLIGHT_MAX: usize = 64;
 /// Pause before an unreachable master is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// An append stream is given up when the peer acknowledges nothing for so long while something is in flight.
+/// An append stream is given up when the peer acknowledges nothing for so long while something is
+/// in flight.
 const STREAM_SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// How long a heartbeat's answer is waited for, in intervals. openraft gives it up after one; what it took is measured all the same.
+/// How long a heartbeat's answer is waited for, in intervals. openraft gives it up after one; what
+/// it took is measured all the same.
 const BEAT_INTERVALS: u32 = 4;
 
 /// Makes a [`Network`] per peer.
@@ -53,7 +55,12 @@ pub struct NetworkFactory {
 
 impl NetworkFactory {
     /// Over a mesh, for the snapshots of `machine`.
-    pub fn new(mesh: Arc<Mesh>, machine: Machine, clock: Arc<dyn Clock>, meters: Arc<Meters>) -> Self {
+    pub fn new(
+        mesh: Arc<Mesh>,
+        machine: Machine,
+        clock: Arc<dyn Clock>,
+        meters: Arc<Meters>,
+    ) -> Self {
         Self { mesh, machine, clock, meters }
     }
 }
@@ -71,7 +78,11 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
         Network { to, mesh, machine, clock, meters, is_heartbeat: false, stream: Mutex::new(None) }
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &openraft::impls::BasicNode) -> Network {
+    async fn new_heartbeat_client(
+        &mut self,
+        target: u64,
+        node: &openraft::impls::BasicNode,
+    ) -> Network {
         Network { is_heartbeat: true, ..self.new_client(target, node).await }
     }
 }
@@ -100,7 +111,9 @@ fn broken(cause: impl std::fmt::Display) -> NetworkError<Types> {
 
 fn call_error(error: &MeshError) -> RPCError<Types> {
     match error {
-        MeshError::Stranger(_) | MeshError::Unreachable { .. } => RPCError::Unreachable(unreachable(error)),
+        MeshError::Stranger(_) | MeshError::Unreachable { .. } => {
+            RPCError::Unreachable(unreachable(error))
+        }
         MeshError::Unanswered { .. } => RPCError::Network(broken(error)),
     }
 }
@@ -120,7 +133,10 @@ pub(super) async fn call<A: Serialize + DeserializeOwned>(
     call: RaftCall,
     within: Duration,
 ) -> Result<A, RPCError<Types>> {
-    let response = mesh.ask(to, Channel::Control, &Request::Raft(call), within).await.map_err(|e| call_error(&e))?;
+    let response = mesh
+        .ask(to, Channel::Control, &Request::Raft(call), within)
+        .await
+        .map_err(|e| call_error(&e))?;
     match response {
         Response::Raft(bytes) => unpack(&bytes).map_err(|cause| broken(cause).into()),
         other => Err(broken(format!("unexpected reply {other:?}")).into()),
@@ -128,7 +144,12 @@ pub(super) async fn call<A: Serialize + DeserializeOwned>(
 }
 
 impl Network {
-    async fn call<Q, A>(&self, wrap: fn(Vec<u8>) -> RaftCall, rpc: &Q, within: Duration) -> Result<A, RPCError<Types>>
+    async fn call<Q, A>(
+        &self,
+        wrap: fn(Vec<u8>) -> RaftCall,
+        rpc: &Q,
+        within: Duration,
+    ) -> Result<A, RPCError<Types>>
     where
         Q: Serialize + DeserializeOwned + Clone,
         A: Serialize + DeserializeOwned,
@@ -136,7 +157,8 @@ impl Network {
         call(&self.mesh, self.to, wrap(pack(rpc)), within).await
     }
 
-    /// Sends a heartbeat. The answer says that its receiver takes this master for the leader, and nothing of any entry.
+    /// Sends a heartbeat. The answer says that its receiver takes this master for the leader, and
+    /// nothing of any entry.
     async fn beat(
         &self,
         rpc: AppendEntriesRequest<Types>,
@@ -150,7 +172,8 @@ impl Network {
         // A task of its own, so that the heartbeat is still measured if openraft cancels the call.
         let beat = tokio::spawn(async move {
             let sent = clock.monotonic();
-            let answer = call(&mesh, to, RaftCall::Append(pack(&rpc)), interval * BEAT_INTERVALS).await;
+            let answer =
+                call(&mesh, to, RaftCall::Append(pack(&rpc)), interval * BEAT_INTERVALS).await;
             let now = clock.monotonic();
             let took = now.saturating_sub(sent);
             if answer.is_ok() {
@@ -161,8 +184,9 @@ impl Network {
             }
             answer
         });
-        let answer: AppendEntriesResponse<Types> =
-            beat.await.unwrap_or_else(|error| Err(broken(format!("a heartbeat ended early: {error}")).into()))?;
+        let answer: AppendEntriesResponse<Types> = beat.await.unwrap_or_else(|error| {
+            Err(broken(format!("a heartbeat ended early: {error}")).into())
+        })?;
         Ok(answer.into_stream_result(matching.clone(), matching))
     }
 
@@ -175,10 +199,13 @@ impl Network {
         let Self { to, mesh, machine, clock, meters, .. } = self;
         let files = &snapshot.snapshot;
         let pace = Mutex::default();
-        let shipped = Shipment { to: *to, mesh, machine, clock, meters, files, pace }.ship(finish).await;
+        let shipped =
+            Shipment { to: *to, mesh, machine, clock, meters, files, pace }.ship(finish).await;
         let bytes = shipped.map_err(|error| match error {
             ShipError::Mesh(error) => stream_error(call_error(&error)),
-            ShipError::Refused(_) | ShipError::Store(_) | ShipError::Thread(_) => broken(error).into(),
+            ShipError::Refused(_) | ShipError::Store(_) | ShipError::Thread(_) => {
+                broken(error).into()
+            }
         })?;
         unpack(&bytes).map_err(|cause| broken(cause).into())
     }
@@ -199,7 +226,10 @@ impl RaftNetworkV2<Types> for Network {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+    >
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -207,7 +237,8 @@ impl RaftNetworkV2<Types> for Network {
             if self.is_heartbeat {
                 let network = &*self;
                 let interval = option.hard_ttl();
-                let beats: BoxStream<'s, _> = Box::pin(input.then(move |rpc| network.beat(rpc, interval)));
+                let beats: BoxStream<'s, _> =
+                    Box::pin(input.then(move |rpc| network.beat(rpc, interval)));
                 return Ok(beats);
             }
             let mut input = piggyback(input, Arc::clone(&self.clock));
@@ -216,17 +247,23 @@ impl RaftNetworkV2<Types> for Network {
                 let stream: BoxStream<'s, _> = Box::pin(pipeline(slot, input));
                 return Ok(stream);
             }
-            // openraft waits out its back-off inside the stream of requests, before the first: dialling without waiting
-            // for one would call a master that refuses connections again and again without any pause.
+            // openraft waits out its back-off inside the stream of requests, before the first:
+            // dialling without waiting for one would call a master that refuses connections again
+            // and again without any pause.
             let Some(first) = input.next().await else {
                 let nothing: BoxStream<'s, _> = Box::pin(futures::stream::empty());
                 return Ok(nothing);
             };
             let within = (option.hard_ttl() * 4).max(DIAL_WITHIN);
-            let link = self.mesh.open(self.to, Channel::Replicate, within).await.map_err(|error| call_error(&error))?;
+            let link = self
+                .mesh
+                .open(self.to, Channel::Replicate, within)
+                .await
+                .map_err(|error| call_error(&error))?;
             let slot = self.stream.get_mut();
             *slot = Some(link);
-            let stream: BoxStream<'s, _> = Box::pin(pipeline(slot, futures::stream::iter([first]).chain(input)));
+            let stream: BoxStream<'s, _> =
+                Box::pin(pipeline(slot, futures::stream::iter([first]).chain(input)));
             Ok(stream)
         })
     }
@@ -273,9 +310,9 @@ impl RaftNetworkV2<Types> for Network {
     }
 }
 
-/// Sends requests as they come, up to a bound, and yields their results in order. The connection is put back for the next
-/// stream unless it broke, or requests were still on their way when one was refused or the stream was given up: their results would
-/// be taken for those of the next stream.
+/// Sends requests as they come, up to a bound, and yields their results in order. The connection is
+/// put back for the next stream unless it broke, or requests were still on their way when one was
+/// refused or the stream was given up: their results would be taken for those of the next stream.
 fn pipeline<'s, S>(
     slot: &'s mut Option<Link>,
     input: S,

@@ -1,4 +1,5 @@
-//! A master that starts cannot know whether its disk is an older copy, so it asks the other voters where their logs end.
+//! A master that starts cannot know whether its disk is an older copy, so it asks the other voters
+//! where their logs end.
 //!
 //! ```text
 //!   start ─▶ every other voter has answered, or failed to once ─▶ follows and votes, by the rules below ─▶ caught up: plain Raft
@@ -7,11 +8,13 @@
 //! **Invariants.** Until it has caught up with a leader, this master
 //!
 //! * follows no leader that is older than one whose entries another voter holds;
-//! * votes for no candidate, itself included, that lacks an entry which a leader has called committed;
+//! * votes for no candidate, itself included, that lacks an entry which a leader has called
+//!   committed;
 //! * votes for no candidate, itself included, whose log is behind that of a voter which it hears.
 //!
-//! The first two rules refuse only what could never have a majority among healthy masters. The third prefers one of several
-//! lawful candidates, and is bounded in time because that one may be unable to win. No rule stops a master (ADR 0039).
+//! The first two rules refuse only what could never have a majority among healthy masters. The
+//! third prefers one of several lawful candidates, and is bounded in time because that one may be
+//! unable to win. No rule stops a master (ADR 0039).
 
 use crate::mesh::Mesh;
 use crate::mesh::message::RaftCall;
@@ -28,7 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a voter may take to answer, dialling included. One that is frozen delays this master's return by so much at most.
+/// How long a voter may take to answer, dialling included. One that is frozen delays this master's
+/// return by so much at most.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 
 /// Pause between two questions to one voter: shorter than any election timeout.
@@ -43,7 +47,8 @@ const HEARD_FOR: Duration = Duration::from_secs(4);
 /// How long a voter with a longer log is given to win: several elections of the slowest profile.
 const PREFERRED_FOR: Duration = Duration::from_secs(30);
 
-/// Decides which leaders and candidates a master supports between its start and the moment at which it has caught up.
+/// Decides which leaders and candidates a master supports between its start and the moment at which
+/// it has caught up.
 pub(super) struct RestartGuard {
     /// `None` once this master has caught up.
     peers: Mutex<Option<PeerLogs>>,
@@ -60,7 +65,8 @@ struct PeerLogs {
     committed: Option<LogId>,
 }
 
-/// Where a voter's log ended at its first answer: whatever this master acknowledged before its start is older.
+/// Where a voter's log ended at its first answer: whatever this master acknowledged before its
+/// start is older.
 #[derive(Debug)]
 struct LogEnd {
     last: Option<LogId>,
@@ -69,7 +75,8 @@ struct LogEnd {
 }
 
 impl RestartGuard {
-    /// Guards a core that was started with its elections switched off, and switches them on when this master may stand.
+    /// Guards a core that was started with its elections switched off, and switches them on when
+    /// this master may stand.
     pub(super) async fn start(
         raft: &Raft,
         metrics_view: MetricsView,
@@ -78,8 +85,10 @@ impl RestartGuard {
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, openraft::error::Fatal<Types>> {
         let own = metrics_view.metrics().id;
-        let members = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await?;
-        let voters: BTreeSet<MasterId> = members.voter_ids().filter(|id| *id != own).map(MasterId).collect();
+        let members =
+            raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await?;
+        let voters: BTreeSet<MasterId> =
+            members.voter_ids().filter(|id| *id != own).map(MasterId).collect();
         if voters.is_empty() || planted::is(Planted::OldCopyVotes) {
             raft.runtime_config().elect(true);
             return Ok(Arc::new(Self { peers: Mutex::new(None), clock }));
@@ -101,8 +110,13 @@ impl RestartGuard {
         Ok(guard)
     }
 
-    /// Refuses a message of the leader with this vote unless this master may follow it. `committed` is what the message calls so.
-    pub(super) fn admit_leader(&self, vote: &Vote, committed: Option<&LogId>) -> Result<(), String> {
+    /// Refuses a message of the leader with this vote unless this master may follow it. `committed`
+    /// is what the message calls so.
+    pub(super) fn admit_leader(
+        &self,
+        vote: &Vote,
+        committed: Option<&LogId>,
+    ) -> Result<(), String> {
         let mut peers = self.peers.lock();
         let Some(peers) = peers.as_mut() else { return Ok(()) };
         peers.handle_committed(committed);
@@ -120,10 +134,18 @@ impl RestartGuard {
     /// Asks one voter, again and again.
     async fn ask(&self, mesh: &Arc<Mesh>, voter: MasterId, question: &VoteRequest<Types>) {
         loop {
-            let answer = call::<VoteResponse<Types>>(mesh, voter, RaftCall::PreVote(pack(question)), ASK_WITHIN).await;
+            let answer = call::<VoteResponse<Types>>(
+                mesh,
+                voter,
+                RaftCall::PreVote(pack(question)),
+                ASK_WITHIN,
+            )
+            .await;
             if let Some(peers) = self.peers.lock().as_mut() {
                 match answer {
-                    Ok(answer) => peers.handle_answer(voter, answer.last_log_id, self.clock.monotonic()),
+                    Ok(answer) => {
+                        peers.handle_answer(voter, answer.last_log_id, self.clock.monotonic())
+                    }
                     Err(_) => peers.handle_silence(voter),
                 }
             }
@@ -131,7 +153,8 @@ impl RestartGuard {
         }
     }
 
-    /// Holds this master's own candidacy to the rules, until it has applied what a leader committed in its own term.
+    /// Holds this master's own candidacy to the rules, until it has applied what a leader committed
+    /// in its own term.
     async fn catch_up(
         &self,
         raft: &Raft,
@@ -140,7 +163,8 @@ impl RestartGuard {
         question: &VoteRequest<Types>,
     ) {
         while let Ok(own) = raft.pre_vote(question.clone()).await {
-            let applied = metrics_view.metrics().last_applied.as_ref().map_or(0, |last| last.index());
+            let applied =
+                metrics_view.metrics().last_applied.as_ref().map_or(0, |last| last.index());
             if metrics_view.leading().is_settled || leader_contact.current(applied).is_some() {
                 *self.peers.lock() = None;
                 return raft.runtime_config().elect(true);
@@ -154,7 +178,10 @@ impl RestartGuard {
 impl PeerLogs {
     fn handle_answer(&mut self, voter: MasterId, last: Option<LogId>, now: Duration) {
         self.pending.remove(&voter);
-        self.answers.entry(voter).or_insert(LogEnd { last, first_heard: now, last_heard: now }).last_heard = now;
+        self.answers
+            .entry(voter)
+            .or_insert(LogEnd { last, first_heard: now, last_heard: now })
+            .last_heard = now;
     }
 
     fn handle_silence(&mut self, voter: MasterId) {
@@ -167,11 +194,14 @@ impl PeerLogs {
 
     fn may_follow(&self, vote: &Vote) -> bool {
         let mut entries = self.answers.values().filter_map(|end| end.last.as_ref());
-        self.pending.is_empty() && entries.all(|entry| entry.committed_leader_id() <= vote.leader_id())
+        self.pending.is_empty()
+            && entries.all(|entry| entry.committed_leader_id() <= vote.leader_id())
     }
 
     fn may_elect(&self, last: Option<&LogId>, now: Duration) -> bool {
-        let counts = |end: &&LogEnd| now < end.last_heard + HEARD_FOR && now < end.first_heard + PREFERRED_FOR;
+        let counts = |end: &&LogEnd| {
+            now < end.last_heard + HEARD_FOR && now < end.first_heard + PREFERRED_FOR
+        };
         self.pending.is_empty()
             && last >= self.committed.as_ref()
             && self.answers.values().filter(counts).all(|end| last >= end.last.as_ref())
@@ -198,7 +228,9 @@ mod tests {
     #[test]
     fn a_master_neither_follows_nor_votes_before_it_has_asked_every_voter() {
         let mut peers = PeerLogs { pending: [MasterId(3)].into(), ..answered() };
-        assert!(!peers.may_follow(&Vote::new(5, 1)) && !peers.may_elect(Some(&entry(5, 90)), START));
+        assert!(
+            !peers.may_follow(&Vote::new(5, 1)) && !peers.may_elect(Some(&entry(5, 90)), START)
+        );
         peers.handle_silence(MasterId(3));
         assert!(peers.may_follow(&Vote::new(5, 1)) && peers.may_elect(Some(&entry(5, 90)), START));
     }
@@ -213,7 +245,10 @@ mod tests {
     fn a_longer_log_is_preferred_while_its_voter_is_heard_but_not_for_ever() {
         let mut peers = answered();
         let shorter = entry(5, 89);
-        assert!(!peers.may_elect(Some(&shorter), START) && !peers.may_elect(Some(&entry(4, 200)), START));
+        assert!(
+            !peers.may_elect(Some(&shorter), START)
+                && !peers.may_elect(Some(&entry(4, 200)), START)
+        );
         assert!(peers.may_elect(Some(&shorter), HEARD_FOR), "the voter has died");
         peers.handle_answer(MasterId(1), Some(entry(5, 90)), HEARD_FOR);
         assert!(!peers.may_elect(Some(&shorter), HEARD_FOR));

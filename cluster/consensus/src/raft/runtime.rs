@@ -1,7 +1,7 @@
 //! The runtime that openraft runs on: tokio's, with a random source that the simulation can seed.
 //!
-//! openraft draws random numbers for election timeouts only. In production they come from the operating system; a simulated
-//! run calls [`seed_elections`] first, and its elections repeat.
+//! openraft draws random numbers for election timeouts only. In production they come from the
+//! operating system; a simulated run calls [`seed_elections`] first, and its elections repeat.
 
 use openraft::OptionalSend;
 use openraft::type_config::AsyncRuntime;
@@ -32,7 +32,8 @@ fn with_source<T>(draw: impl FnOnce(&mut ChaCha8Rng) -> T) -> T {
     SOURCE.with_borrow_mut(|source| {
         let source = source.get_or_insert_with(|| {
             let mut seed = [0; 32];
-            // Without the operating system's randomness there are no session keys either; nothing can run.
+            // Without the operating system's randomness there are no session keys either; nothing
+            // can run.
             #[expect(clippy::expect_used, reason = "see above")]
             SysRng.try_fill_bytes(&mut seed).expect("the operating system gives random bytes");
             ChaCha8Rng::from_seed(seed)
@@ -85,10 +86,16 @@ impl AsyncRuntime for Runtime {
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
         Tokio::sleep_until(deadline)
     }
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         Tokio::timeout(duration, future)
     }
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Self::Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         Tokio::timeout_at(deadline, future)
     }
     fn is_panic(error: &Self::JoinError) -> bool {

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use openraft::error::Fatal;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use parking_lot::Mutex;
@@ -61,7 +62,17 @@ impl RaftService {
         let disk_work = machine.disk_work().clone();
         let space = machine.space().clone();
         let receiving = Mutex::default();
-        Self { raft, metrics_view, snapshots, disk_work, space, meters, receiving, leader_contact, guard }
+        Self {
+            raft,
+            metrics_view,
+            snapshots,
+            disk_work,
+            space,
+            meters,
+            receiving,
+            leader_contact,
+            guard,
+        }
     }
 
     /// Refuses what would go onto a disk that is exhausted. Heartbeats are not concerned.
@@ -70,8 +81,9 @@ impl RaftService {
         if room.level() == Level::Exhausted { Err(room.to_string()) } else { Ok(()) }
     }
 
-    /// Whether `master` is a member of the group, as far as this member's log says. The log knows its members from the first
-    /// moment on, when the truth, which is applied later, may not know them yet.
+    /// Whether `master` is a member of the group, as far as this member's log says. The log knows
+    /// its members from the first moment on, when the truth, which is applied later, may not know
+    /// them yet.
     pub fn is_member(&self, master: MasterId) -> bool {
         self.metrics_view.metrics().membership_config.membership().get_node(&master.0).is_some()
     }
@@ -119,19 +131,26 @@ impl RaftService {
                 reply(&self.raft.handle_transfer_leader(rpc).await.map_err(text)?)
             }
             RaftCall::SnapshotBegin(manifest) => self.begin(from, manifest).await,
-            RaftCall::SnapshotChunk { file, offset, data } => self.chunk(from, file, offset, data).await,
+            RaftCall::SnapshotChunk { file, offset, data } => {
+                self.chunk(from, file, offset, data).await
+            }
             RaftCall::SnapshotFinish { vote, meta } => self.finish(from, &vote, &meta).await,
         }
     }
 
-    /// Says no to a candidate, with this master's vote and the end of its log, which a pre-vote reads without changing them.
+    /// Says no to a candidate, with this master's vote and the end of its log, which a pre-vote
+    /// reads without changing them.
     async fn deny_vote(&self, rpc: VoteRequest<Types>) -> Result<Response, String> {
         reply(&VoteResponse { vote_granted: false, ..self.raft.pre_vote(rpc).await.map_err(text)? })
     }
 
-    /// Answers a heartbeat once the core has taken it. The core's own answer comes when all entries before it are on this disk: while
-    /// the disks of a majority are slow, no follower would seem to follow the leader any more, and it would be deposed for nothing.
-    async fn take_heartbeat(&self, rpc: AppendEntriesRequest<Types>) -> Result<AppendEntriesResponse<Types>, String> {
+    /// Answers a heartbeat once the core has taken it. The core's own answer comes when all entries
+    /// before it are on this disk: while the disks of a majority are slow, no follower would seem
+    /// to follow the leader any more, and it would be deposed for nothing.
+    async fn take_heartbeat(
+        &self,
+        rpc: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<Types>, String> {
         let vote = rpc.vote.clone();
         let answer = self.raft.append_entries(rpc);
         let (tell, told) = oneshot::channel();
@@ -140,7 +159,8 @@ impl RaftService {
             let _ = tell.send(*state.vote_ref() == vote);
         });
         tokio::pin!(answer);
-        // The core takes both in this order, and a new vote is on the disk before it takes anything else.
+        // The core takes both in this order, and a new vote is on the disk before it takes anything
+        // else.
         let follows = tokio::select! {
             biased;
             answer = &mut answer => return answer.map_err(text),
@@ -175,11 +195,20 @@ impl RaftService {
         self.meters.kept(kept);
         tracing::info!(%from, id, bytes = all, here_already = kept, files_missing = missing.len(), "receiving a snapshot");
         self.receiving.lock().insert(from, Arc::new(receiving));
-        Ok(Response::SnapshotMissing(missing.into_iter().map(|piece| (piece.file, piece.offset)).collect()))
+        Ok(Response::SnapshotMissing(
+            missing.into_iter().map(|piece| (piece.file, piece.offset)).collect(),
+        ))
     }
 
-    async fn chunk(&self, from: MasterId, file: String, offset: u64, data: Vec<u8>) -> Result<Response, String> {
-        let receiving = self.receiving.lock().get(&from).cloned().ok_or("no snapshot was announced")?;
+    async fn chunk(
+        &self,
+        from: MasterId,
+        file: String,
+        offset: u64,
+        data: Vec<u8>,
+    ) -> Result<Response, String> {
+        let receiving =
+            self.receiving.lock().get(&from).cloned().ok_or("no snapshot was announced")?;
         let len = data.len() as u64;
         let write = move || receiving.write_chunk(&file, offset, &data);
         self.disk_work.run(write).await.map_err(text)?.map_err(text)?;
@@ -194,14 +223,19 @@ impl RaftService {
         let meta: SnapshotMeta = unpack(meta)?;
         let receiving = self.receiving.lock().remove(&from).ok_or("no snapshot was announced")?;
         let _held = self.snapshots.hold(&receiving.manifest().id);
-        let snapshot = self.disk_work.run(move || receiving.finish()).await.map_err(text)?.map_err(text)?;
-        let answer = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(text)?;
+        let snapshot =
+            self.disk_work.run(move || receiving.finish()).await.map_err(text)?.map_err(text)?;
+        let answer = self
+            .raft
+            .install_full_snapshot(vote, Snapshot { meta, snapshot })
+            .await
+            .map_err(text)?;
         self.leader_contact.hear(self.leader_contact.word(None));
         reply(&answer.vote)
     }
 
-    /// Serves an append stream until its connection closes. After a refused append the sender starts afresh on the same
-    /// connection, with nothing on its way; so does this side.
+    /// Serves an append stream until its connection closes. After a refused append the sender
+    /// starts afresh on the same connection, with nothing on its way; so does this side.
     pub async fn replicate(&self, from: MasterId, link: Link) {
         let Link { mut sender, mut receiver, .. } = link;
         loop {
@@ -214,7 +248,8 @@ impl RaftService {
             let requests = tokio_stream(requests);
             let results = self.raft.stream_append(requests);
             tokio::pin!(results);
-            // What the requests said that the core has not taken yet. Results come in their order, one for each.
+            // What the requests said that the core has not taken yet. Results come in their order,
+            // one for each.
             let mut words = VecDeque::new();
             loop {
                 tokio::select! {
@@ -255,8 +290,8 @@ impl RaftService {
     }
 }
 
-/// Takes one request from the wire to the queue, and tells how far its sender says that the truth is. Room in the queue is
-/// awaited first, so that cancelling loses nothing.
+/// Takes one request from the wire to the queue, and tells how far its sender says that the truth
+/// is. Room in the queue is awaited first, so that cancelling loses nothing.
 async fn next_request(
     receiver: &mut Box<dyn LinkReceiver>,
     queue: &mpsc::Sender<AppendEntriesRequest<Types>>,
@@ -271,11 +306,16 @@ async fn next_request(
     Ok(committed)
 }
 
-fn tokio_stream<T: Send + 'static>(receiver: mpsc::Receiver<T>) -> impl futures::Stream<Item = T> + Send + 'static {
-    futures::stream::unfold(receiver, |mut receiver| async move { Some((receiver.recv().await?, receiver)) })
+fn tokio_stream<T: Send + 'static>(
+    receiver: mpsc::Receiver<T>,
+) -> impl futures::Stream<Item = T> + Send + 'static {
+    futures::stream::unfold(receiver, |mut receiver| async move {
+        Some((receiver.recv().await?, receiver))
+    })
 }
 
-/// How far the truth is, as the sender says; `None` if it has committed nothing in its own term yet.
+/// How far the truth is, as the sender says; `None` if it has committed nothing in its own term
+/// yet.
 fn committed_of_its_own(rpc: &AppendEntriesRequest<Types>) -> Option<u64> {
     let committed = rpc.leader_commit.as_ref()?;
     (committed.committed_leader_id().term == rpc.vote.leader_id().term).then(|| committed.index())

@@ -4,11 +4,12 @@
 //!   SnapshotBegin (its description) ─▶ what is missing ─▶ up to four files at a time, piece after piece ─▶ SnapshotFinish
 //! ```
 //!
-//! A shipment that is interrupted by anything begins anew with the same first question: pieces that arrived are on the
-//! receiver's disk. The snapshot that travels is held meanwhile, however many newer ones are made.
+//! A shipment that is interrupted by anything begins anew with the same first question: pieces that
+//! arrived are on the receiver's disk. The snapshot that travels is held meanwhile, however many
+//! newer ones are made.
 //!
-//! **Invariants.** Pieces of one file go in order, one at a time. Over the whole shipment no more goes out than the setting
-//! `snapshot_mib_per_second` allows, which may change on the way.
+//! **Invariants.** Pieces of one file go in order, one at a time. Over the whole shipment no more
+//! goes out than the setting `snapshot_mib_per_second` allows, which may change on the way.
 
 use super::machine::Machine;
 use super::meters::Meters;
@@ -27,14 +28,15 @@ use std::time::Duration;
 /// How long one piece of a snapshot may take: a slow disk, not a slow network, decides.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the receiver may take to look at what it has: it may put files of an earlier snapshot into place.
+/// How long the receiver may take to look at what it has: it may put files of an earlier snapshot
+/// into place.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long installing a received snapshot may take.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Files that travel at one time. Each has one piece on its way: together they fill a link of 100 ms with 40 MiB/s, and hold
-/// 8 MiB in memory at both ends.
+/// Files that travel at one time. Each has one piece on its way: together they fill a link of 100
+/// ms with 40 MiB/s, and hold 8 MiB in memory at both ends.
 const FILES_AT_ONCE: usize = 4;
 
 /// Bytes of a MiB.
@@ -76,12 +78,14 @@ impl Shipment<'_> {
     pub(super) async fn ship(&self, finish: RaftCall) -> Result<Vec<u8>, ShipError> {
         let manifest = &self.files.manifest;
         let _held = self.machine.snapshots().hold(&manifest.id);
-        let missing = match self.ask(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT).await? {
-            Response::SnapshotMissing(missing) => missing,
-            other => return Err(ShipError::Refused(format!("unexpected reply {other:?}"))),
-        };
+        let missing =
+            match self.ask(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT).await? {
+                Response::SnapshotMissing(missing) => missing,
+                other => return Err(ShipError::Refused(format!("unexpected reply {other:?}"))),
+            };
         tracing::info!(to = %self.to, id = manifest.id, bytes = manifest.bytes(), files_missing = missing.len(), "sending a snapshot");
-        let sending = futures::stream::iter(missing).map(|(file, offset)| self.send_file(file, offset));
+        let sending =
+            futures::stream::iter(missing).map(|(file, offset)| self.send_file(file, offset));
         sending.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
         match self.ask(finish, INSTALL_TIMEOUT).await? {
             Response::Raft(bytes) => Ok(bytes),
@@ -99,7 +103,8 @@ impl Shipment<'_> {
             let data = self.machine.disk_work().run(read).await??;
             let len = data.len();
             self.keep_pace(len as u64).await;
-            self.ask(RaftCall::SnapshotChunk { file: file.clone(), offset, data }, PIECE_TIMEOUT).await?;
+            self.ask(RaftCall::SnapshotChunk { file: file.clone(), offset, data }, PIECE_TIMEOUT)
+                .await?;
             self.meters.sent(len as u64);
             offset += len as u64;
             if len < SNAPSHOT_CHUNK_BYTES_MAX {
@@ -135,7 +140,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Takes `bytes` at `rate` bytes per second (0 for any), or says how long to wait before asking again.
+    /// Takes `bytes` at `rate` bytes per second (0 for any), or says how long to wait before asking
+    /// again.
     fn take(&mut self, now: Duration, rate: u64, bytes: u64) -> Option<Duration> {
         if rate == 0 {
             return None;
@@ -165,7 +171,10 @@ mod tests {
                 Some(pause) => now += pause.min(PAUSE_MAX),
             }
         }
-        assert!((40..=45).contains(&sent), "{sent} MiB in ten seconds at 4 MiB/s, and one second's burst");
+        assert!(
+            (40..=45).contains(&sent),
+            "{sent} MiB in ten seconds at 4 MiB/s, and one second's burst"
+        );
         assert_eq!(pace.take(now, 0, 99 * MIB), None, "without a limit nothing waits");
     }
 }

@@ -1,5 +1,6 @@
-//! Who hears of applied entries. Waking a thread costs more than applying a small entry, so a subscriber may say what it waits for,
-//! and an observer is called by the thread that has applied them.
+//! Who hears of applied entries. Waking a thread costs more than applying a small entry, so a
+//! subscriber may say what it waits for, and an observer is called by the thread that has applied
+//! them.
 
 use parking_lot::Mutex;
 use saltern_store::AppliedEntry;
@@ -7,13 +8,15 @@ use saltern_store::command::Effect;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 
-/// Applied entries that a slow subscriber may lag behind before it is told to read the tables instead.
+/// Applied entries that a slow subscriber may lag behind before it is told to read the tables
+/// instead.
 pub const LAG_MAX: usize = 8192;
 
 /// Whether a subscriber wants the entries with this effect.
 pub type Filter = fn(&Effect) -> bool;
 
-/// Is called with every applied entry, in order, before any subscriber or writer hears of it. The next entries wait for it.
+/// Is called with every applied entry, in order, before any subscriber or writer hears of it. The
+/// next entries wait for it.
 pub type Observer = Box<dyn Fn(&[Arc<AppliedEntry>]) + Send>;
 
 type Sender = broadcast::Sender<Arc<AppliedEntry>>;
@@ -34,7 +37,11 @@ impl Subscribers {
         self.all.subscribe()
     }
 
-    pub(crate) fn subscribe_to(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
+    pub(crate) fn subscribe_to(
+        &self,
+        filter: Filter,
+        lag_max: usize,
+    ) -> broadcast::Receiver<Arc<AppliedEntry>> {
         let (sender, receiver) = broadcast::channel(lag_max);
         self.filtered.lock().push((filter, sender));
         receiver
@@ -57,8 +64,9 @@ impl Subscribers {
         let mut filtered = self.filtered.lock();
         for entry in entries {
             // A subscriber that has gone is forgotten.
-            filtered
-                .retain(|(filter, sender)| !entry.effects.iter().any(filter) || sender.send(Arc::clone(entry)).is_ok());
+            filtered.retain(|(filter, sender)| {
+                !entry.effects.iter().any(filter) || sender.send(Arc::clone(entry)).is_ok()
+            });
             // Having no subscriber is fine: effects are hints.
             let _ = self.all.send(Arc::clone(entry));
         }

@@ -1,11 +1,14 @@
 //! Switches openraft's tick off while the group is well.
 //!
-//! The tick wakes the core five times in each heartbeat interval, to look whether a heartbeat or an election is due. A leader that
-//! hears a majority needs one timer per heartbeat instead, and a follower that hears its leader one per election timeout.
+//! The tick wakes the core five times in each heartbeat interval, to look whether a heartbeat or an
+//! election is due. A leader that hears a majority needs one timer per heartbeat instead, and a
+//! follower that hears its leader one per election timeout.
 //!
-//! A leader whose log has not grown for a while leaves out two heartbeats after one that a majority has answered.
+//! A leader whose log has not grown for a while leaves out two heartbeats after one that a majority
+//! has answered.
 //!
-//! **Invariant.** The tick runs whenever an election could be due: openraft alone decides on elections.
+//! **Invariant.** The tick runs whenever an election could be due: openraft alone decides on
+//! elections.
 
 use crate::raft::leader_contact::LeaderContact;
 use crate::raft::metrics_view::MetricsView;
@@ -21,7 +24,12 @@ const IDLE_AFTER_BEATS: u32 = 20;
 const IDLE_INTERVALS: u32 = 3;
 
 /// Runs until the core has stopped.
-pub(super) async fn run(raft: Raft, metrics: MetricsView, contact: Arc<LeaderContact>, clock: Arc<dyn Clock>) {
+pub(super) async fn run(
+    raft: Raft,
+    metrics: MetricsView,
+    contact: Arc<LeaderContact>,
+    clock: Arc<dyn Clock>,
+) {
     let heartbeat = Duration::from_millis(raft.config().heartbeat_interval);
     let election = Duration::from_millis(raft.config().election_timeout_min);
     // openraft counts a follower's election timeout from the end of this.
@@ -33,7 +41,8 @@ pub(super) async fn run(raft: Raft, metrics: MetricsView, contact: Arc<LeaderCon
         let leading = metrics.leading();
         let leads = leading.is_self && leading.quorum_age.is_some_and(|age| age < election);
         // Half a timeout early: the core hears of its leader before `contact` does.
-        let until_election = (contact.heard().at + leader_lease + election / 2).saturating_sub(clock.monotonic());
+        let until_election =
+            (contact.heard().at + leader_lease + election / 2).saturating_sub(clock.monotonic());
         let follows = !leading.is_self && leading.leader.is_some() && !until_election.is_zero();
         raft.runtime_config().tick(!leads && !follows);
         if leading.is_stopped || (leads && raft.trigger().heartbeat().await.is_err()) {
@@ -68,7 +77,8 @@ async fn answered_within(metrics: &MetricsView, age_max: Duration) {
     }
 }
 
-/// The pause after an idle leader's heartbeat: one interval, or [`IDLE_INTERVALS`] if it is `answered` in the first.
+/// The pause after an idle leader's heartbeat: one interval, or [`IDLE_INTERVALS`] if it is
+/// `answered` in the first.
 async fn idle_pause(interval: Duration, answered: impl Future<Output = ()>) {
     let all = tokio::time::sleep(interval * IDLE_INTERVALS);
     if tokio::time::timeout(interval, answered).await.is_ok() {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use saltern_store::LogEntry;
 use saltern_store::command::{Applied, Proposal};
 use saltern_wire::codec::{CodecError, Encoded};
-use saltern_wire::{LogicalTime, LogIndex};
+use saltern_wire::{LogIndex, LogicalTime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -37,7 +37,8 @@ pub type SnapshotMeta = SnapshotMetaOf<Types>;
 /// The running core.
 pub type Raft = openraft::Raft<Types, crate::raft::machine::Machine>;
 
-/// A proposal as the log holds it: encoded once by the leader, copied as bytes from there on, decoded once a replica.
+/// A proposal as the log holds it: encoded once by the leader, copied as bytes from there on,
+/// decoded once a replica.
 #[derive(Clone)]
 pub struct Logged(Arc<LoggedInner>);
 
@@ -47,11 +48,13 @@ pub(super) type Writer = oneshot::Sender<Result<Written, GroupError>>;
 #[derive(Default)]
 struct LoggedInner {
     bytes: Vec<u8>,
-    /// What the leader encoded, until it is applied. The log keeps entries long after that, and needs their bytes only.
+    /// What the leader encoded, until it is applied. The log keeps entries long after that, and
+    /// needs their bytes only.
     proposal: Mutex<Option<Arc<Proposal>>>,
     /// Told when the entry is on this master's disk, if a caller asked.
     synced: Mutex<Option<oneshot::Sender<()>>>,
-    /// The writer, until it is answered: by apply, or by the batcher if the entry does not get there.
+    /// The writer, until it is answered: by apply, or by the batcher if the entry does not get
+    /// there.
     writer: Mutex<Option<Writer>>,
 }
 
@@ -59,20 +62,26 @@ impl Logged {
     /// Encodes `proposal`.
     pub fn new(proposal: Proposal) -> Self {
         let bytes = saltern_wire::encode(&proposal);
-        Self(Arc::new(LoggedInner { bytes, proposal: Mutex::new(Some(Arc::new(proposal))), ..LoggedInner::default() }))
+        Self(Arc::new(LoggedInner {
+            bytes,
+            proposal: Mutex::new(Some(Arc::new(proposal))),
+            ..LoggedInner::default()
+        }))
     }
 
     pub(super) fn from_bytes(bytes: Vec<u8>) -> Self {
         Self(Arc::new(LoggedInner { bytes, ..LoggedInner::default() }))
     }
 
-    /// The proposal. An error means that the entry comes from a newer version, or that the log is corrupt.
+    /// The proposal. An error means that the entry comes from a newer version, or that the log is
+    /// corrupt.
     pub fn proposal(&self) -> Result<Arc<Proposal>, CodecError> {
         let kept = self.0.proposal.lock().take();
         kept.map_or_else(|| saltern_wire::decode(&self.0.bytes).map(Arc::new), Ok)
     }
 
-    /// Hears when the entry is on this master's disk; an error if it is dropped before. Only the latest caller hears.
+    /// Hears when the entry is on this master's disk; an error if it is dropped before. Only the
+    /// latest caller hears.
     pub(super) fn mark(&self) -> oneshot::Receiver<()> {
         let (synced, hears) = oneshot::channel();
         *self.0.synced.lock() = Some(synced);
@@ -140,7 +149,8 @@ impl Serialize for Logged {
 
 impl<'de> Deserialize<'de> for Logged {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        serde_bytes::ByteBuf::deserialize(deserializer).map(|bytes| Self::from_bytes(bytes.into_vec()))
+        serde_bytes::ByteBuf::deserialize(deserializer)
+            .map(|bytes| Self::from_bytes(bytes.into_vec()))
     }
 }
 
@@ -151,7 +161,8 @@ pub struct Written {
     pub revision: LogIndex,
     /// The truth's time at the entry.
     pub time: LogicalTime,
-    /// What apply answered; `None` for entries that hold no proposal, and where the writer has its answer already.
+    /// What apply answered; `None` for entries that hold no proposal, and where the writer has its
+    /// answer already.
     pub applied: Option<Applied>,
 }
 
@@ -191,5 +202,7 @@ pub fn pack<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
 
 /// Decodes what [`pack`] wrote.
 pub fn unpack<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    saltern_wire::decode::<Packed<T>>(bytes).map(|packed| packed.0).map_err(|error| error.to_string())
+    saltern_wire::decode::<Packed<T>>(bytes)
+        .map(|packed| packed.0)
+        .map_err(|error| error.to_string())
 }

@@ -1,11 +1,11 @@
-//! For tests: masters that share one log in memory. Every command is really applied, to a store of each; what is missing
-//! is Raft, so a write takes no time and only fails when a test says so.
+//! For tests: masters that share one log in memory. Every command is really applied, to a store of
+//! each; what is missing is Raft, so a write takes no time and only fails when a test says so.
 
 use super::Replica;
 use crate::ca::Unsigned;
+use crate::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Observer, Subscribers};
-use crate::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};
@@ -14,9 +14,9 @@ use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, Signature, Signed};
 use saltern_wire::io::{Address, Clock};
-use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::settings::Settings;
-use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId, RequestId, LogIndex};
+use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, MinionId, RequestId};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -59,7 +59,12 @@ pub(crate) fn master_list(version: u64, masters: u64) -> Signed<MasterList> {
             id: MasterId(id),
             name: format!("m{id}"),
             state: MasterState::Active,
-            endpoints: Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) },
+            endpoints: Endpoints {
+                fanout: at(4505),
+                session: at(4506),
+                mesh: at(4510),
+                api: at(4511),
+            },
             region: "eu".into(),
             zone: "a".into(),
             weight: 100,
@@ -70,7 +75,14 @@ pub(crate) fn master_list(version: u64, masters: u64) -> Signed<MasterList> {
     };
     let masters = (1..=masters).map(record).collect();
     Signed::new(
-        &MasterList { cluster: CLUSTER, generation: 1, version, masters, succeeds: vec![], retired: vec![] },
+        &MasterList {
+            cluster: CLUSTER,
+            generation: 1,
+            version,
+            masters,
+            succeeds: vec![],
+            retired: vec![],
+        },
         &ca(),
     )
 }
@@ -110,8 +122,12 @@ impl MemoryReplica {
         let clock = SystemClock::new();
         let mut members = Vec::new();
         for _ in 0..masters {
-            let state = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), StoreHealth::new())
-                .expect("an empty disk");
+            let state = Tables::open(
+                Arc::new(MemoryEngine::new()),
+                Path::new("/state"),
+                StoreHealth::new(),
+            )
+            .expect("an empty disk");
             members.push((state, Arc::new(Subscribers::new(1024))));
         }
         let shared = Shared {
@@ -147,7 +163,9 @@ impl MemoryReplica {
             settings: Box::new(settings),
             level: saltern_wire::level::LEVEL,
         };
-        let first = |command| all[0].apply(Command::Master(command), None).applied.expect("a fresh cluster");
+        let first = |command| {
+            all[0].apply(Command::Master(command), None).applied.expect("a fresh cluster")
+        };
         first(found);
         let secret_hash = [3; 32];
         first(MasterCommand::Token { secret_hash, ttl_ms: 60_000, uses: 100 });
@@ -165,12 +183,20 @@ impl MemoryReplica {
     }
 
     /// The same, on behalf of `actor`.
-    pub fn apply_as(&self, actor: Option<Actor>, command: Command, request: Option<RequestId>) -> Committed {
+    pub fn apply_as(
+        &self,
+        actor: Option<Actor>,
+        command: Command,
+        request: Option<RequestId>,
+    ) -> Committed {
         let mut shared = self.shared.lock();
         let index = u64::try_from(shared.log.len()).expect("a short log") + 1;
         let proposal = Proposal { request, by: self.id, stamp: self.now(), command, actor };
-        let item =
-            Item { index, position: index.to_be_bytes().to_vec(), payload: Payload::Proposal(Arc::new(proposal)) };
+        let item = Item {
+            index,
+            position: index.to_be_bytes().to_vec(),
+            payload: Payload::Proposal(Arc::new(proposal)),
+        };
         shared.log.push(item.clone());
         let mut committed = None;
         let Shared { members, held, .. } = &mut *shared;
@@ -179,8 +205,13 @@ impl MemoryReplica {
                 lacking.push(item.clone());
                 continue;
             }
-            let entry = state.apply(std::slice::from_ref(&item)).expect("the log is whole").remove(0);
-            committed = Some(Committed { revision: entry.revision, time: entry.time, applied: entry.applied.clone() });
+            let entry =
+                state.apply(std::slice::from_ref(&item)).expect("the log is whole").remove(0);
+            committed = Some(Committed {
+                revision: entry.revision,
+                time: entry.time,
+                applied: entry.applied.clone(),
+            });
             effects.send(&effects.notify_observers(vec![entry]));
         }
         committed.expect("a master applies it")
@@ -200,7 +231,8 @@ impl MemoryReplica {
         let public_key = key.public_key();
         let submit = KeyCommand::Submit { minion: minion.clone(), public_key, source: None };
         self.apply(Command::Key(submit), None).applied.expect("a new key");
-        self.decide(|keys| KeyCommand::Accept { keys, by: "root".into() }, minion, key).expect("it is pending");
+        self.decide(|keys| KeyCommand::Accept { keys, by: "root".into() }, minion, key)
+            .expect("it is pending");
         self.state.ordinal_of(minion).expect("just accepted")
     }
 
@@ -211,7 +243,11 @@ impl MemoryReplica {
         minion: &MinionId,
         key: &Identity,
     ) -> Applied {
-        self.apply(Command::Key(command(vec![(minion.clone(), key.public_key().fingerprint())])), None).applied
+        self.apply(
+            Command::Key(command(vec![(minion.clone(), key.public_key().fingerprint())])),
+            None,
+        )
+        .applied
     }
 
     /// Every proposal fails like this from now on, or none.
@@ -297,16 +333,19 @@ impl Replica for MemoryReplica {
         if !self.quorum().fresh {
             return Err(ProposeError::NoQuorum);
         }
-        let lacking =
-            self.shared.lock().held.remove(&self.place()).unwrap_or_default();
-        self.effects.send(&self.effects.notify_observers(self.state.apply(&lacking).expect("the log is whole")));
+        let lacking = self.shared.lock().held.remove(&self.place()).unwrap_or_default();
+        self.effects.send(
+            &self.effects.notify_observers(self.state.apply(&lacking).expect("the log is whole")),
+        );
         Ok(self.revision())
     }
 
     async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
         let write = self.carry(request.actor, request.command, request.id);
         match request.timeout {
-            Some(timeout) => tokio::time::timeout(timeout, write).await.unwrap_or(Err(ProposeError::Unknown)),
+            Some(timeout) => {
+                tokio::time::timeout(timeout, write).await.unwrap_or(Err(ProposeError::Unknown))
+            }
             None => write.await,
         }
     }

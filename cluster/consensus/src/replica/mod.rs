@@ -1,18 +1,19 @@
 //! What sessions, publishing and watching need of the replicated truth, and nothing more.
 //!
-//! [`crate::handle::Consensus`] is the real one. The trait stands here so that their tests run against a truth of one master,
-//! which really applies every command to a store, without Raft and its clocks.
+//! [`crate::handle::Consensus`] is the real one. The trait stands here so that their tests run
+//! against a truth of one master, which really applies every command to a store, without Raft and
+//! its clocks.
 
 #[cfg(feature = "testing")]
 pub mod memory;
 
 use crate::ca::Unsigned;
+use crate::handle::{Committed, Consensus, ProposeError, ProposeRequest, Quorum};
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Filter, Observer};
-use crate::handle::{Committed, ProposeError, ProposeRequest, Quorum, Consensus};
 use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::crypto::Signature;
-use saltern_wire::{LogicalTime, MasterId, LogIndex};
+use saltern_wire::{LogIndex, LogicalTime, MasterId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -27,8 +28,13 @@ pub trait Replica: Send + Sync + 'static {
     fn tables(&self) -> &Arc<Tables>;
     /// Every entry as it is applied. A subscriber that lags repairs from the tables.
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>>;
-    /// At least the entries with an effect that passes the filter, for a subscriber that stays and may lag behind by so many.
-    fn subscribe_to(&self, _filter: Filter, _lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
+    /// At least the entries with an effect that passes the filter, for a subscriber that stays and
+    /// may lag behind by so many.
+    fn subscribe_to(
+        &self,
+        _filter: Filter,
+        _lag_max: usize,
+    ) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.subscribe()
     }
     /// Has `observer` called with every entry that is applied from now on. It misses none.
@@ -43,13 +49,15 @@ pub trait Replica: Send + Sync + 'static {
     fn quarantined(&self) -> Option<broadcast::Receiver<(MasterId, String)>> {
         None
     }
-    /// Returns the runtime whose blocking threads take long work, or `None` if such work runs in place, as in the simulation.
+    /// Returns the runtime whose blocking threads take long work, or `None` if such work runs in
+    /// place, as in the simulation.
     fn blocking_runtime(&self) -> Option<Handle> {
         None
     }
     /// Has a majority of the masters sign with the CA's key.
     async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned>;
-    /// Waits, at most `within`, until everything that was acknowledged anywhere before the call is applied here.
+    /// Waits, at most `within`, until everything that was acknowledged anywhere before the call is
+    /// applied here.
     async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError>;
     /// Writes a command to the log, and waits until this master has applied it.
     ///
@@ -71,7 +79,11 @@ impl Replica for Consensus {
         Consensus::subscribe(self)
     }
 
-    fn subscribe_to(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
+    fn subscribe_to(
+        &self,
+        filter: Filter,
+        lag_max: usize,
+    ) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.group().machine().filtered_effects(filter, lag_max)
     }
 

@@ -1,20 +1,22 @@
 //! Queues items for the log and decides when a batch is proposed: the pure half of the inbox.
 //!
-//! There is no linger. While fewer than `eager_max` entries are under way, whatever waits goes into the next one at once; while
-//! fewer than `in_flight_max` are, it goes once it fills half an entry; otherwise it piles up and the next entry is the larger
-//! for it. So a lone return pays no delay, what trickles in does not become an entry each, and a burst pays one fsync for
-//! hundreds.
+//! There is no linger. While fewer than `eager_max` entries are under way, whatever waits goes into
+//! the next one at once; while fewer than `in_flight_max` are, it goes once it fills half an entry;
+//! otherwise it piles up and the next entry is the larger for it. So a lone return pays no delay,
+//! what trickles in does not become an entry each, and a burst pays one fsync for hundreds.
 //!
-//! Every sender has a queue of its own, and queues are served in turn, [`QUANTUM_BYTES`] each (deficit round robin, Shreedhar
-//! and Varghese 1995): a minion that sends without end delays only itself.
+//! Every sender has a queue of its own, and queues are served in turn, [`QUANTUM_BYTES`] each
+//! (deficit round robin, Shreedhar and Varghese 1995): a minion that sends without end delays only
+//! itself.
 //!
-//! **Invariants.** First in, first out within a queue. A batch is never empty and within both bounds, unless its one item alone
-//! is larger. While others wait, no queue gets more than a quantum and one item ahead of them.
+//! **Invariants.** First in, first out within a queue. A batch is never empty and within both
+//! bounds, unless its one item alone is larger. While others wait, no queue gets more than a
+//! quantum and one item ahead of them.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// What a line may send when its turn comes, in bytes: about a hundred ordinary returns. The largest part of a return waits
-/// for sixteen turns.
+/// What a line may send when its turn comes, in bytes: about a hundred ordinary returns. The
+/// largest part of a return waits for sixteen turns.
 const QUANTUM_BYTES: usize = 16 * 1024;
 
 /// How large a batch may be and how many may be under way.
@@ -55,7 +57,15 @@ struct Line<T> {
 impl<T> BatchQueue<T> {
     /// An empty queue.
     pub fn new(bounds: Bounds) -> Self {
-        Self { bounds, lines: BTreeMap::new(), turns: VecDeque::new(), given: false, len: 0, bytes: 0, in_flight: 0 }
+        Self {
+            bounds,
+            lines: BTreeMap::new(),
+            turns: VecDeque::new(),
+            given: false,
+            len: 0,
+            bytes: 0,
+            in_flight: 0,
+        }
     }
 
     /// One more item of `sender`, of so many bytes.
@@ -68,7 +78,8 @@ impl<T> BatchQueue<T> {
         (self.len, self.bytes) = (self.len + 1, self.bytes.saturating_add(bytes));
     }
 
-    /// The next batch, which is under way from now on; `None` if nothing waits or enough is under way.
+    /// The next batch, which is under way from now on; `None` if nothing waits or enough is under
+    /// way.
     pub fn poll_batch(&mut self) -> Option<Vec<T>> {
         if self.in_flight >= self.bounds.in_flight_max
             || (self.in_flight >= self.bounds.eager_max && !self.is_half_full())
@@ -86,8 +97,11 @@ impl<T> BatchQueue<T> {
                 line.credit += QUANTUM_BYTES;
             }
             let mut full = false;
-            while let Some((item, bytes)) = line.items.pop_front_if(|(_, bytes)| *bytes <= line.credit) {
-                let fits = batch.len() < self.bounds.items_max && total + bytes <= self.bounds.bytes_max;
+            while let Some((item, bytes)) =
+                line.items.pop_front_if(|(_, bytes)| *bytes <= line.credit)
+            {
+                let fits =
+                    batch.len() < self.bounds.items_max && total + bytes <= self.bounds.bytes_max;
                 if !batch.is_empty() && !fits {
                     line.items.push_front((item, bytes));
                     full = true;
@@ -162,7 +176,12 @@ mod tests {
 
     #[test]
     fn what_trickles_in_waits_behind_two_entries_until_it_is_half_of_one() {
-        let mut batch_queue = BatchQueue::new(Bounds { items_max: 8, bytes_max: 100, in_flight_max: 4, eager_max: 2 });
+        let mut batch_queue = BatchQueue::new(Bounds {
+            items_max: 8,
+            bytes_max: 100,
+            in_flight_max: 4,
+            eager_max: 2,
+        });
         for item in 0..2 {
             batch_queue.push(1, item, 1);
             assert_eq!(batch_queue.poll_batch(), Some(vec![item]));
@@ -180,7 +199,11 @@ mod tests {
         batch_queue.handle_landed();
         assert_eq!(batch_queue.poll_batch(), None, "two are under way");
         batch_queue.handle_landed();
-        assert_eq!(batch_queue.poll_batch(), Some(vec![7]), "nothing waits longer than for one of two");
+        assert_eq!(
+            batch_queue.poll_batch(),
+            Some(vec![7]),
+            "nothing waits longer than for one of two"
+        );
         assert_eq!((batch_queue.len(), batch_queue.bytes), (0, 0));
     }
 
@@ -226,14 +249,25 @@ mod tests {
         assert_eq!(all, 100 + 10_000 + 30, "nothing is lost");
         // While both floods wait they get the same number of bytes, within an item.
         let early: Vec<_> = batches[..8].iter().flatten().collect();
-        let bytes = |sender| early.iter().filter(|(of, _)| *of == sender).map(|(_, bytes)| bytes).sum::<usize>();
-        assert!(bytes(1).abs_diff(bytes(2)) <= LARGE + 2 * QUANTUM_BYTES, "{} {}", bytes(1), bytes(2));
+        let bytes = |sender| {
+            early.iter().filter(|(of, _)| *of == sender).map(|(_, bytes)| bytes).sum::<usize>()
+        };
+        assert!(
+            bytes(1).abs_diff(bytes(2)) <= LARGE + 2 * QUANTUM_BYTES,
+            "{} {}",
+            bytes(1),
+            bytes(2)
+        );
     }
 
     #[test]
     fn a_line_stays_in_order_whatever_comes_between() {
-        let mut batch_queue =
-            BatchQueue::new(Bounds { items_max: 7, bytes_max: 3000, in_flight_max: usize::MAX, eager_max: usize::MAX });
+        let mut batch_queue = BatchQueue::new(Bounds {
+            items_max: 7,
+            bytes_max: 3000,
+            in_flight_max: usize::MAX,
+            eager_max: usize::MAX,
+        });
         let mut sent = BTreeMap::<u32, Vec<usize>>::new();
         let mut taken = BTreeMap::<u32, Vec<usize>>::new();
         for round in 0..2000_usize {

@@ -1,4 +1,5 @@
-//! What is batched on its way into the log: acceptances with parts of returns, mine values that have not changed.
+//! What is batched on its way into the log: acceptances with parts of returns, mine values that
+//! have not changed.
 
 use super::batch_queue::Bounds;
 use super::{EAGER_ENTRIES_MAX, ENTRIES_IN_FLIGHT_MAX, ITEM_OVERHEAD_BYTES};
@@ -8,10 +9,12 @@ use saltern_wire::limits::{RETURN_BATCH_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::{JobId, Ordinal, fault_point};
 use std::collections::BTreeSet;
 
-/// Most acceptances of one entry: at about 40 bytes each they stay well below the largest log entry.
+/// Most acceptances of one entry: at about 40 bytes each they stay well below the largest log
+/// entry.
 const ACCEPTS_PER_ENTRY_MAX: usize = 4096;
 
-/// Most affirmed mine values of one entry: at up to 180 bytes each they stay well below the largest log entry.
+/// Most affirmed mine values of one entry: at up to 180 bytes each they stay well below the largest
+/// log entry.
 const AFFIRMS_PER_ENTRY_MAX: usize = 1024;
 
 /// A sort of item that is batched.
@@ -30,7 +33,8 @@ pub(super) trait Kind: Send + 'static {
     }
     /// The command for a batch.
     fn command(items: Vec<Self::Item>) -> Command;
-    /// One verdict an item, in order, of which these are judged; `None` if the reply does not fit the question.
+    /// One verdict an item, in order, of which these are judged; `None` if the reply does not fit
+    /// the question.
     fn verdicts(reply: Reply, judged: &[bool]) -> Option<Vec<Self::Verdict>>;
 }
 
@@ -55,7 +59,8 @@ pub(super) enum Delivered {
     Recorded(Recorded),
 }
 
-/// What a part weighs at least: so many of them fill an entry in number and in bytes at the same time.
+/// What a part weighs at least: so many of them fill an entry in number and in bytes at the same
+/// time.
 const PART_WEIGHT_MIN: usize = RETURN_BATCH_BYTES_MAX / RETURNS_PER_ENTRY_MAX;
 
 /// What an acceptance weighs: its part of an entry that holds nothing else.
@@ -82,7 +87,8 @@ impl Kind for Deliveries {
         matches!(item, Delivery::Part(..))
     }
 
-    /// Called right before a batch is proposed. An acceptance beside its own whole answer says nothing more.
+    /// Called right before a batch is proposed. An acceptance beside its own whole answer says
+    /// nothing more.
     fn command(items: Vec<Delivery>) -> Command {
         let mut accepted = Vec::new();
         let mut returns = Vec::new();
@@ -117,7 +123,9 @@ impl Kind for Deliveries {
                 verdicts.into_iter()
             }
             Reply::Done => Vec::new().into_iter(),
-            Reply::Keys(_) | Reply::Opened { .. } | Reply::Joined { .. } | Reply::Token { .. } => return None,
+            Reply::Keys(_) | Reply::Opened { .. } | Reply::Joined { .. } | Reply::Token { .. } => {
+                return None;
+            }
         };
         let verdict = |judged: &bool| match judged {
             true => recorded.next().map(Delivered::Recorded),
@@ -134,8 +142,12 @@ pub(super) enum Affirms {}
 impl Kind for Affirms {
     type Item = (MineAffirmation, usize);
     type Verdict = ();
-    const BOUNDS: Bounds =
-        Bounds { items_max: AFFIRMS_PER_ENTRY_MAX, bytes_max: RETURN_BATCH_BYTES_MAX, in_flight_max: 1, eager_max: 1 };
+    const BOUNDS: Bounds = Bounds {
+        items_max: AFFIRMS_PER_ENTRY_MAX,
+        bytes_max: RETURN_BATCH_BYTES_MAX,
+        in_flight_max: 1,
+        eager_max: 1,
+    };
 
     fn weight((_, weight): &Self::Item) -> usize {
         *weight

@@ -5,14 +5,17 @@
 //!            ── report ──────────▶ budget ──▶ unchanged: the stamp alone, the same way · changed: one proposal a minion
 //! ```
 //!
-//! * [`saltern_consensus::admission::budget`] bounds the bytes held, [`batch_queue`] decides the order, [`kind`] what is batched.
+//! * [`saltern_consensus::admission::budget`] bounds the bytes held, [`batch_queue`] decides the
+//!   order, [`kind`] what is batched.
 //!
-//! **Invariants.** Every waiter is answered exactly once: with its own verdict if its entry was applied, with a refusal
-//! otherwise. A call whose deadline passes while all of it still waits is dropped before it is proposed and refused as busy;
-//! once part of it may be in a log its outcome is *unknown*. Every call here is harmless to repeat. If the truth refuses a
-//! batch of many, each item is proposed alone, so that one wrong item does not fail the others.
+//! **Invariants.** Every waiter is answered exactly once: with its own verdict if its entry was
+//! applied, with a refusal otherwise. A call whose deadline passes while all of it still waits is
+//! dropped before it is proposed and refused as busy; once part of it may be in a log its outcome
+//! is *unknown*. Every call here is harmless to repeat. If the truth refuses a batch of many, each
+//! item is proposed alone, so that one wrong item does not fail the others.
 //!
-//! **It refuses** to hold more than [`ROOM_BYTES`] of what minions sent: they keep it on their disks and come back.
+//! **It refuses** to hold more than [`ROOM_BYTES`] of what minions sent: they keep it on their
+//! disks and come back.
 
 pub mod batch_queue;
 mod kind;
@@ -24,17 +27,17 @@ use kind::{Affirms, Delivered, Deliveries, Delivery, Kind};
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
-use saltern_consensus::replica::Replica;
 use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest};
+use saltern_consensus::replica::Replica;
 use saltern_store::StoreError;
-use saltern_store::command::{Command, MineAffirmation, MineCommand, CommandError, Reply};
+use saltern_store::command::{Command, CommandError, MineAffirmation, MineCommand, Reply};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Recorded, ReturnPart};
 use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;
 use saltern_wire::mine::MineReport;
-use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::CallError;
-use saltern_wire::{JobId, Ordinal, LogIndex};
+use saltern_wire::testing::planted::{self, Planted};
+use saltern_wire::{JobId, LogIndex, Ordinal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -42,19 +45,20 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Most bytes of returns, acceptances and mine values that wait or are under way: four of the largest returns, and more than
-/// the log takes in a second.
+/// Most bytes of returns, acceptances and mine values that wait or are under way: four of the
+/// largest returns, and more than the log takes in a second.
 pub const ROOM_BYTES: usize = 64 * 1024 * 1024;
 
-/// Items on their way to a batch queue, which accepts all of them: their size is bounded by [`ROOM_BYTES`].
+/// Items on their way to a batch queue, which accepts all of them: their size is bounded by
+/// [`ROOM_BYTES`].
 const QUEUE_MAX: usize = 16 * 1024;
 
-/// Most entries under way at one time: enough to keep the log's fsyncs and one round trip busy, few enough for batches to
-/// form.
+/// Most entries under way at one time: enough to keep the log's fsyncs and one round trip busy, few
+/// enough for batches to form.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-/// Entries under way beside which a small one goes as well: what trickles in waits for one of them at most, and costs half as
-/// many entries.
+/// Entries under way beside which a small one goes as well: what trickles in waits for one of them
+/// at most, and costs half as many entries.
 const EAGER_ENTRIES_MAX: usize = 2;
 
 /// What an item weighs beyond its body, in bytes: its names and digest, and its place in a line.
@@ -63,7 +67,8 @@ const ITEM_OVERHEAD_BYTES: usize = 128;
 /// When a minion may come back to a full inbox, in milliseconds.
 const RETRY_AFTER_MS: u64 = 250;
 
-/// When a minion may come back to a cluster whose disks run out of room, in milliseconds: an operator has to free some first.
+/// When a minion may come back to a cluster whose disks run out of room, in milliseconds: an
+/// operator has to free some first.
 const NO_ROOM_RETRY_AFTER_MS: u64 = 5_000;
 /// Times that a mine value is looked at again because another master wrote it meanwhile.
 const AFFIRM_ATTEMPTS: u32 = 3;
@@ -104,11 +109,23 @@ impl Inbox {
         tasks.spawn(run::<Deliveries>(proposer.clone(), deliveries_waiting, cancel.clone()));
         tasks.spawn(run::<Affirms>(proposer, affirms_waiting, cancel.clone()));
         let reports = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-        Self { replica, clock, rejections, deliveries, affirms, reports, room: FairBudget::new(ROOM_BYTES) }
+        Self {
+            replica,
+            clock,
+            rejections,
+            deliveries,
+            affirms,
+            reports,
+            room: FairBudget::new(ROOM_BYTES),
+        }
     }
 
     /// Records parts of returns; one verdict a part, in order, and a revision that holds them all.
-    pub async fn record(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, LogIndex), CallError> {
+    pub async fn record(
+        &self,
+        asker: Asker,
+        parts: Vec<ReturnPart>,
+    ) -> Result<(Vec<Recorded>, LogIndex), CallError> {
         if planted::is(Planted::ReturnAckedBeforeCommit) {
             let inbox = self.clone();
             let early = vec![Recorded::Committed; parts.len()];
@@ -118,7 +135,11 @@ impl Inbox {
         self.commit(asker, parts).await
     }
 
-    async fn commit(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, LogIndex), CallError> {
+    async fn commit(
+        &self,
+        asker: Asker,
+        parts: Vec<ReturnPart>,
+    ) -> Result<(Vec<Recorded>, LogIndex), CallError> {
         let weight = parts.iter().map(|part| part.body.len() + ITEM_OVERHEAD_BYTES).sum();
         let place = self.make_room(asker, weight)?;
         let items = parts.into_iter().map(|part| Delivery::Part(asker.ordinal, part));
@@ -137,9 +158,14 @@ impl Inbox {
         self.through(&self.deliveries, asker, place, items).await.map(|(_, revision)| revision)
     }
 
-    /// Replicates mine values of a minion. Of those that the truth holds already only the stamp is: without it an older value
-    /// that is still on its way through another master would take their place.
-    pub async fn report(&self, asker: Asker, reports: Vec<MineReport>) -> Result<LogIndex, CallError> {
+    /// Replicates mine values of a minion. Of those that the truth holds already only the stamp is:
+    /// without it an older value that is still on its way through another master would take their
+    /// place.
+    pub async fn report(
+        &self,
+        asker: Asker,
+        reports: Vec<MineReport>,
+    ) -> Result<LogIndex, CallError> {
         let place = self.make_room(asker, reports.iter().map(weight_of).sum())?;
         let mut revision = self.replica.revision();
         let mut left = reports;
@@ -149,7 +175,9 @@ impl Inbox {
             for report in left {
                 match self.compare(asker.ordinal, &report)? {
                     Compared::Old => {}
-                    Compared::Same(affirmation) if attempt < AFFIRM_ATTEMPTS => same.push((affirmation, report)),
+                    Compared::Same(affirmation) if attempt < AFFIRM_ATTEMPTS => {
+                        same.push((affirmation, report))
+                    }
                     Compared::Same(_) | Compared::News => news.push(report),
                 }
             }
@@ -157,9 +185,13 @@ impl Inbox {
             if same.is_empty() {
                 break;
             }
-            let affirmations: Vec<_> =
-                same.iter().map(|(affirmation, report)| (affirmation.clone(), weight_of(report))).collect();
-            let (_, at) = self.through(&self.affirms, asker, Arc::clone(&place), affirmations.into_iter()).await?;
+            let affirmations: Vec<_> = same
+                .iter()
+                .map(|(affirmation, report)| (affirmation.clone(), weight_of(report)))
+                .collect();
+            let (_, at) = self
+                .through(&self.affirms, asker, Arc::clone(&place), affirmations.into_iter())
+                .await?;
             revision = revision.max(at);
             // Whatever another master wrote meanwhile is seen now that this entry is applied here.
             left = same.into_iter().map(|(_, report)| report).collect();
@@ -167,7 +199,11 @@ impl Inbox {
         Ok(revision)
     }
 
-    async fn propose_news(&self, asker: Asker, reports: Vec<MineReport>) -> Result<LogIndex, CallError> {
+    async fn propose_news(
+        &self,
+        asker: Asker,
+        reports: Vec<MineReport>,
+    ) -> Result<LogIndex, CallError> {
         let mut batch_queue = BatchQueue::new(REPORT_BOUNDS);
         for report in reports {
             let weight = weight_of(&report);
@@ -175,12 +211,14 @@ impl Inbox {
         }
         let mut revision = LogIndex(0);
         while let Some(reports) = batch_queue.poll_batch() {
-            let Ok(turn) = tokio::time::timeout(self.left(asker), self.reports.acquire()).await else {
+            let Ok(turn) = tokio::time::timeout(self.left(asker), self.reports.acquire()).await
+            else {
                 return Err(late(&self.rejections));
             };
             let _turn = turn.map_err(|_| CallError::Unknown)?;
             let command = Command::Mine(MineCommand::Report { minion: asker.ordinal, reports });
-            let proposed = self.replica.propose(ProposeRequest::bulk(command).within(self.left(asker))).await;
+            let proposed =
+                self.replica.propose(ProposeRequest::bulk(command).within(self.left(asker))).await;
             revision = settle(proposed)?.1;
             batch_queue.handle_landed();
         }
@@ -190,7 +228,11 @@ impl Inbox {
     /// How a report stands to what the truth holds here.
     fn compare(&self, ordinal: Ordinal, report: &MineReport) -> Result<Compared, CallError> {
         let whose = RoaringBitmap::from_iter([ordinal.0]);
-        let held = self.replica.tables().mine(&whose, &report.function).map_err(|error| unreadable(&error))?;
+        let held = self
+            .replica
+            .tables()
+            .mine(&whose, &report.function)
+            .map_err(|error| unreadable(&error))?;
         // A tombstone is not listed: taking a value away twice is an entry, and harmless.
         let Some(held) = held.first() else { return Ok(Compared::News) };
         Ok(match Some(&held.value) == report.value.as_ref() {
@@ -234,7 +276,13 @@ impl Inbox {
             let mut answers = Vec::new();
             for item in items {
                 let (answer, answered) = oneshot::channel();
-                let waiting = Waiting { item, asker, claim: claim.share(), _place: Arc::clone(&place), answer };
+                let waiting = Waiting {
+                    item,
+                    asker,
+                    claim: claim.share(),
+                    _place: Arc::clone(&place),
+                    answer,
+                };
                 queue.send(waiting).await.map_err(|_| CallError::Unknown)?;
                 answers.push(answered);
             }
@@ -273,16 +321,20 @@ enum Compared {
 }
 
 /// How mine values of one minion are cut into entries.
-const REPORT_BOUNDS: Bounds =
-    Bounds { items_max: usize::MAX, bytes_max: RETURN_BATCH_BYTES_MAX, in_flight_max: 1, eager_max: 1 };
+const REPORT_BOUNDS: Bounds = Bounds {
+    items_max: usize::MAX,
+    bytes_max: RETURN_BATCH_BYTES_MAX,
+    in_flight_max: 1,
+    eager_max: 1,
+};
 
 fn weight_of(report: &MineReport) -> usize {
     let value = report.value.as_ref().map_or(0, |value| value.to_string().len());
     report.function.len() + value + ITEM_OVERHEAD_BYTES
 }
 
-/// Either the caller gives up first or the batcher takes an item first, never both. Dropping the caller gives up, so the work of a
-/// session that has ended is not done.
+/// Either the caller gives up first or the batcher takes an item first, never both. Dropping the
+/// caller gives up, so the work of a session that has ended is not done.
 struct Claim(Arc<AtomicU8>);
 
 const WAITING: u8 = 0;
@@ -339,7 +391,11 @@ struct Proposer {
 }
 
 /// The loop of one kind: gathers, proposes, answers.
-async fn run<K: Kind>(proposer: Proposer, mut queue: mpsc::Receiver<Waiting<K>>, cancel: CancellationToken) {
+async fn run<K: Kind>(
+    proposer: Proposer,
+    mut queue: mpsc::Receiver<Waiting<K>>,
+    cancel: CancellationToken,
+) {
     let mut batch_queue: BatchQueue<Waiting<K>> = BatchQueue::new(K::BOUNDS);
     let mut under_way = FuturesUnordered::new();
     let mut fresh = Vec::new();
@@ -347,8 +403,8 @@ async fn run<K: Kind>(proposer: Proposer, mut queue: mpsc::Receiver<Waiting<K>>,
         tokio::select! {
             biased;
             () = cancel.cancelled() => return,
-            // Enqueue new items first: only queued senders get a turn. This cannot starve the other branches: the budget bounds
-            // arrivals until batches complete.
+            // Enqueue new items first: only queued senders get a turn. This cannot starve the other
+            // branches: the budget bounds arrivals until batches complete.
             came = queue.recv_many(&mut fresh, QUEUE_MAX) => {
                 if came == 0 {
                     return;
@@ -388,9 +444,14 @@ impl Proposer {
             Err(CallError::Invalid(cause)) if !alone => {
                 tracing::warn!(%cause, items = batch.len(), "the truth refused a batch; its items are proposed one by one");
                 for waiting in batch {
-                    let verdict = self.propose::<K>(vec![waiting.item], waiting.asker.deadline).await;
+                    let verdict =
+                        self.propose::<K>(vec![waiting.item], waiting.asker.deadline).await;
                     let first = |(verdicts, revision): (Vec<_>, _)| {
-                        verdicts.into_iter().next().map(|verdict| (verdict, revision)).ok_or(CallError::Unknown)
+                        verdicts
+                            .into_iter()
+                            .next()
+                            .map(|verdict| (verdict, revision))
+                            .ok_or(CallError::Unknown)
                     };
                     let _ = waiting.answer.send(verdict.and_then(first));
                 }
@@ -410,7 +471,8 @@ impl Proposer {
     ) -> Result<(Vec<K::Verdict>, LogIndex), CallError> {
         let judged: Vec<bool> = items.iter().map(K::is_judged).collect();
         let within = deadline.saturating_sub(self.clock.monotonic());
-        let proposed = self.replica.propose(ProposeRequest::bulk(K::command(items)).within(within)).await;
+        let proposed =
+            self.replica.propose(ProposeRequest::bulk(K::command(items)).within(within)).await;
         let (reply, revision) = settle(proposed)?;
         let Some(verdicts) = K::verdicts(reply, &judged) else {
             tracing::error!(%revision, count = judged.len(), "the truth answered a batch with something else than its verdicts");
@@ -439,7 +501,8 @@ pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, LogInd
     }
 }
 
-/// A table that cannot be read: the fault is this master's, so the minion keeps what it has and comes back.
+/// A table that cannot be read: the fault is this master's, so the minion keeps what it has and
+/// comes back.
 pub(crate) fn unreadable(error: &StoreError) -> CallError {
     tracing::error!(%error, "a table of the truth cannot be read");
     CallError::Busy { retry_after_ms: RETRY_AFTER_MS }

@@ -1,7 +1,8 @@
-//! Where each minion was, as this master noticed it since it started: a few steps for each, the newest kept.
+//! Where each minion was, as this master noticed it since it started: a few steps for each, the
+//! newest kept.
 //!
-//! **It refuses** to be a complete record: it is built from presence, which is in memory, and may miss changes. A client that needs a
-//! record stores the event stream.
+//! **It refuses** to be a complete record: it is built from presence, which is in memory, and may
+//! miss changes. A client that needs a record stores the event stream.
 
 use super::{Change, Presence, Step};
 use parking_lot::{Mutex, MutexGuard};
@@ -12,8 +13,8 @@ use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-/// Steps that are kept of one minion: a night of one that flaps would fill any list, the last dozen shows that it does. With ten
-/// thousand minions they are some megabytes.
+/// Steps that are kept of one minion: a night of one that flaps would fill any list, the last dozen
+/// shows that it does. With ten thousand minions they are some megabytes.
 const STEPS_MAX: usize = 12;
 
 /// One step and when it was noticed.
@@ -56,7 +57,12 @@ impl History {
     }
 
     /// Listens until `cancel`. Who is no minion any more is forgotten.
-    pub async fn listen(self, presence: Presence, replica: Arc<dyn Replica>, cancel: CancellationToken) {
+    pub async fn listen(
+        self,
+        presence: Presence,
+        replica: Arc<dyn Replica>,
+        cancel: CancellationToken,
+    ) {
         let mut changes = presence.subscribe();
         loop {
             let heard = tokio::select! {
@@ -102,7 +108,8 @@ mod tests {
             }
             steps.note(&change, LogicalTime::from_unix_micros(round));
         }
-        let held: Vec<u64> = steps.0[&id("web-1")].iter().map(|past| past.at.unix_micros()).collect();
+        let held: Vec<u64> =
+            steps.0[&id("web-1")].iter().map(|past| past.at.unix_micros()).collect();
         assert_eq!(held, (20 - STEPS_MAX as u64..20).collect::<Vec<_>>());
         assert_eq!(steps.0[&id("web-2")][0].step, Step { from: None, to: Some(MasterId(1)) });
         steps.forget(|minion| *minion == id("web-2"));

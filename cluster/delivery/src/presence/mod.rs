@@ -1,14 +1,17 @@
-//! Which minion is attached where: in memory, shared between the masters in batched deltas, never in Raft.
+//! Which minion is attached where: in memory, shared between the masters in batched deltas, never
+//! in Raft.
 //!
 //! ```text
 //!   sessions ── attach, detach ──▶ Table ── PresenceUpdate ──▶ PeerChannel ──▶ every other master
 //!   every other master ── PresenceUpdate ──▶ handle_update ──▶ Table ── Change ──▶ subscribers
 //! ```
 //!
-//! [`table`] decides, this file locks it for the length of one decision and carries its messages. What it says is as good
-//! as the last message of each master, so every answer goes with its [`Coverage`].
+//! [`table`] decides, this file locks it for the length of one decision and carries its messages.
+//! What it says is as good as the last message of each master, so every answer goes with its
+//! [`Coverage`].
 //!
-//! **It refuses** to be authoritative: presence informs operators, and nothing that must be correct is derived from it.
+//! **It refuses** to be authoritative: presence informs operators, and nothing that must be correct
+//! is derived from it.
 
 pub mod history;
 pub mod table;
@@ -35,7 +38,8 @@ use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long changes are gathered before the others are told: people cannot see it, and a herd costs ten messages a second.
+/// How long changes are gathered before the others are told: people cannot see it, and a herd costs
+/// ten messages a second.
 const GATHER: Duration = Duration::from_millis(100);
 
 /// How often a master that has nothing to say says so. A third of [`table::SILENT_AFTER`].
@@ -68,7 +72,8 @@ struct Shared {
     io: Io,
     replica: Arc<dyn Replica>,
     wake: Notify,
-    /// What watchers have yet to be told: a herd is one change, and who was away for a moment is none.
+    /// What watchers have yet to be told: a herd is one change, and who was away for a moment is
+    /// none.
     untold: Mutex<Change>,
     changes: broadcast::Sender<Change>,
 }
@@ -80,13 +85,20 @@ impl Presence {
         let table = Mutex::new(Table::new(replica.id(), boot));
         let changes = broadcast::Sender::new(CHANGES_WAITING_MAX);
         let untold = Mutex::default();
-        let presence = Self { shared: Arc::new(Shared { table, io, replica, wake: Notify::new(), untold, changes }) };
+        let presence = Self {
+            shared: Arc::new(Shared { table, io, replica, wake: Notify::new(), untold, changes }),
+        };
         presence.learn_peers();
         presence
     }
 
     /// Starts telling the other masters, until `cancel`. One task, tracked by `tasks`.
-    pub fn start(&self, channel: Arc<dyn PeerChannel>, tasks: &TaskTracker, cancel: CancellationToken) {
+    pub fn start(
+        &self,
+        channel: Arc<dyn PeerChannel>,
+        tasks: &TaskTracker,
+        cancel: CancellationToken,
+    ) {
         let presence = self.clone();
         tasks.spawn(async move { presence.run(channel, cancel).await });
     }
@@ -131,7 +143,8 @@ impl Presence {
         self.shared.table.lock().room_of_others(now)
     }
 
-    /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master has reported so.
+    /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master
+    /// has reported so.
     pub fn congestion_refusal_of(&self, master: MasterId) -> Option<String> {
         self.shared.table.lock().congestion_refusal_of(master)
     }
@@ -163,7 +176,8 @@ impl Presence {
         self.shared.wake.notify_one();
     }
 
-    /// Records the round trip that an attached minion measured to this master. Peers get it with the next update; it triggers none.
+    /// Records the round trip that an attached minion measured to this master. Peers get it with
+    /// the next update; it triggers none.
     pub fn note_round_trip(&self, minion: &MinionId, round_trip_us: u64) {
         self.shared.table.lock().note_round_trip(minion, round_trip_us);
     }
@@ -206,7 +220,8 @@ impl Presence {
                 () = gathered => {
                     gathering = None;
                     self.tell_changes();
-                    // A master that has just joined hears of this at once, not after an idle interval.
+                    // A master that has just joined hears of this at once, not after an idle
+                    // interval.
                     self.learn_peers();
                     self.shared.table.lock().owing()
                 }
@@ -218,7 +233,8 @@ impl Presence {
                     sending.remove(&to);
                     let mut table = self.shared.table.lock();
                     table.handle_heard(to, heard);
-                    // What came up meanwhile goes next; a master that does not answer waits for the idle round.
+                    // What came up meanwhile goes next; a master that does not answer waits for the
+                    // idle round.
                     if heard.is_some() && table.owing().contains(&to) {
                         self.shared.wake.notify_one();
                     }
@@ -257,7 +273,8 @@ impl Presence {
     fn learn_peers(&self) {
         let signed = self.shared.replica.tables().master_list();
         let Some(master_list) = signed.and_then(|signed| signed.peek().ok()) else { return };
-        let serving = master_list.masters.iter().filter(|master| master.state != MasterState::Joining);
+        let serving =
+            master_list.masters.iter().filter(|master| master.state != MasterState::Joining);
         let masters = serving.map(|master| master.id).collect();
         let now = self.now();
         self.shared.table.lock().set_peers(&masters, now);

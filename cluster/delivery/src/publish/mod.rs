@@ -1,4 +1,5 @@
-//! Brings what the truth decides to the minions attached here: jobs, revocations, master lists, keepalives.
+//! Brings what the truth decides to the minions attached here: jobs, revocations, master lists,
+//! keepalives.
 //!
 //! ```text
 //!   applied entries ─▶ JobOpened  ─▶ one sealed frame to all, or an offer down each targeted session
@@ -8,9 +9,10 @@
 //!   timers          ─▶ keepalives, the sweep, the hourly key
 //! ```
 //!
-//! **Invariants.** Nothing is published before it is applied here, and no job whose time to live is over. A revoked session
-//! is ended before the next fan-out key is drawn, and that key goes to the remaining ones only. Effects are for speed: when
-//! some were missed, the tables are read again, and the sweep offers each job to the minions that have not accepted it.
+//! **Invariants.** Nothing is published before it is applied here, and no job whose time to live is
+//! over. A revoked session is ended before the next fan-out key is drawn, and that key goes to the
+//! remaining ones only. Effects are for speed: when some were missed, the tables are read again,
+//! and the sweep offers each job to the minions that have not accepted it.
 //!
 //! **It refuses** to know what became of an offer: acceptance is in the truth.
 
@@ -32,8 +34,8 @@ use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::io::{Clock, Entropy, Io, draw};
 use saltern_wire::job::Job;
 use saltern_wire::key::{KeyRecord, KeyState};
-use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::{KeyStatus, ToMinion};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Ordinal, fault_point};
 use std::pin::pin;
 use std::sync::Arc;
@@ -43,26 +45,31 @@ use tokio::sync::{broadcast, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How often the sweep looks for jobs whose time to be offered again has come. The setting `offer_again_ms` says when that is.
+/// How often the sweep looks for jobs whose time to be offered again has come. The setting
+/// `offer_again_ms` says when that is.
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 
-/// Offers of one round of the sweep: two thousand minions that all missed a frame have it again within a second, and the
-/// sessions of a busy master carry little else than replies.
+/// Offers of one round of the sweep: two thousand minions that all missed a frame have it again
+/// within a second, and the sessions of a busy master carry little else than replies.
 const OFFERS_PER_ROUND_MAX: u64 = 1_000;
 
-/// Open jobs that one round looks at, each for about a microsecond: all that there may be have their turn within three seconds.
+/// Open jobs that one round looks at, each for about a microsecond: all that there may be have
+/// their turn within three seconds.
 const JOBS_PER_ROUND_MAX: usize = 2_000;
 
-/// The shortest time that a minion has to accept a job, whatever the setting says: a round trip and the fsync of a busy one.
+/// The shortest time that a minion has to accept a job, whatever the setting says: a round trip and
+/// the fsync of a busy one.
 const OFFER_AGAIN_MS_MIN: u64 = 200;
 
-/// How often a master without a majority looks whether it is back. With one, it looks every [`period::IDLE`].
+/// How often a master without a majority looks whether it is back. With one, it looks every
+/// [`period::IDLE`].
 const QUORUM_EVERY: Duration = Duration::from_millis(100);
 
 /// Longest life of a fan-out key.
 const REKEY_EVERY: Duration = Duration::from_secs(3600);
 
-/// How long after its grant a minion may not have subscribed yet: it gets wide jobs down its session as well.
+/// How long after its grant a minion may not have subscribed yet: it gets wide jobs down its
+/// session as well.
 const SUBSCRIBING: Duration = Duration::from_secs(3);
 
 /// Starts publishing to `sessions`, until `cancel`. One task, tracked by `tasks`.
@@ -98,7 +105,12 @@ struct Publishing {
 }
 
 impl Publishing {
-    fn new(replica: Arc<dyn Replica>, io: Io, publisher: SharedPublisher, sessions: Sessions) -> Self {
+    fn new(
+        replica: Arc<dyn Replica>,
+        io: Io,
+        publisher: SharedPublisher,
+        sessions: Sessions,
+    ) -> Self {
         let quorum = replica.quorum().fresh;
         Self {
             replica,
@@ -117,7 +129,8 @@ impl Publishing {
 
     /// Publishes until `cancel`. `seated` names accepted minions that have just been seated.
     async fn run(mut self, mut seated: mpsc::Receiver<Ordinal>, cancel: CancellationToken) {
-        let mut effects = self.replica.subscribe_to(|effect| !matches!(effect, Effect::Mine { .. }), LAG_MAX);
+        let mut effects =
+            self.replica.subscribe_to(|effect| !matches!(effect, Effect::Mine { .. }), LAG_MAX);
         self.repair();
         let mut sweep = pin!(period::next(&*self.clock, SWEEP_EVERY));
         let mut quorum = pin!(period::next(&*self.clock, QUORUM_EVERY));
@@ -152,7 +165,8 @@ impl Publishing {
         }
     }
 
-    /// Takes an entry and whatever waits behind it; one new key is enough for all of them. False if the truth is gone.
+    /// Takes an entry and whatever waits behind it; one new key is enough for all of them. False if
+    /// the truth is gone.
     fn handle_received(
         &mut self,
         mut received: Result<Arc<AppliedEntry>, RecvError>,
@@ -198,7 +212,8 @@ impl Publishing {
                 Effect::Key { record, deleted } => self.handle_key(record, *deleted),
                 Effect::MasterList { master_list } => {
                     let message = Arc::new(ToMinion::MasterList(master_list.clone()));
-                    // Standby sessions too: the minion's primary master may be the one that was removed.
+                    // Standby sessions too: the minion's primary master may be the one that was
+                    // removed.
                     for send_queue in self.sessions.roster().everyone() {
                         send_queue.push(Arc::clone(&message));
                     }
@@ -220,7 +235,8 @@ impl Publishing {
         }
     }
 
-    /// A key changed: evicts its session if the key is no longer allowed, and otherwise has the session check it again.
+    /// A key changed: evicts its session if the key is no longer allowed, and otherwise has the
+    /// session check it again.
     fn handle_key(&mut self, record: &KeyRecord, deleted: bool) {
         let standing = match record.state {
             _ if deleted => KeyStatus::Deleted,
@@ -228,7 +244,9 @@ impl Publishing {
             KeyState::Rejected => KeyStatus::Rejected,
             KeyState::Denied => KeyStatus::Denied,
             KeyState::Accepted if record.cloned.is_some() => KeyStatus::Cloned,
-            KeyState::Accepted | KeyState::Pending => return self.sessions.recheck(&record.public_key),
+            KeyState::Accepted | KeyState::Pending => {
+                return self.sessions.recheck(&record.public_key);
+            }
         };
         if self.sessions.evict(&record.public_key, last_words(standing)) {
             tracing::info!(minion = %record.minion, ?standing, "a session ends with its key");
@@ -238,16 +256,23 @@ impl Publishing {
     }
 
     fn handle_opened(&mut self, jid: JobId, signed: &Signed<Job>, opened: LogicalTime) {
-        // The truth may be ahead of this effect: a minion that has accepted meanwhile, through another master, is left out.
+        // The truth may be ahead of this effect: a minion that has accepted meanwhile, through
+        // another master, is left out.
         let early = || signed.peek().ok().filter(|_| planted::is(Planted::FanOutBeforeCommit));
-        let waiting = self.replica.tables().waiting_for(&jid).or_else(|| early().map(|job| job.targets.clone()));
+        let waiting = self
+            .replica
+            .tables()
+            .waiting_for(&jid)
+            .or_else(|| early().map(|job| job.targets.clone()));
         let Some(waiting) = waiting else { return };
         let job = match signed.peek() {
             Ok(job) => job,
             Err(error) => return tracing::error!(%jid, %error, "a job in the log cannot be read"),
         };
         self.newest_job = self.newest_job.max(Some(jid));
-        if self.replica.tables().batch_of(&jid).is_some() || job.function == saltern_wire::plan::DEPLOY {
+        if self.replica.tables().batch_of(&jid).is_some()
+            || job.function == saltern_wire::plan::DEPLOY
+        {
             // Its minions are told as their turns come.
             return;
         }
@@ -259,8 +284,10 @@ impl Publishing {
         let route = route(roster.count_of(&waiting), roster.counts().accepted);
         let sent = route == Route::Fanout && self.publish(&Broadcast::Job(offer.clone()));
         let roster = self.sessions.roster();
-        // A frame reaches all subscribers. Only minions that cannot subscribe, or may not have yet, also get an offer.
-        let unsubscribed = || roster.without_fanout() | roster.seated_since(now.saturating_sub(SUBSCRIBING));
+        // A frame reaches all subscribers. Only minions that cannot subscribe, or may not have yet,
+        // also get an offer.
+        let unsubscribed =
+            || roster.without_fanout() | roster.seated_since(now.saturating_sub(SUBSCRIBING));
         let whom = if sent { waiting & unsubscribed() } else { waiting };
         let message = Arc::new(ToMinion::Offer(offer));
         for (seat, send_queue) in roster.targeted(&whom) {
@@ -271,10 +298,12 @@ impl Publishing {
         fault_point!("publish.after");
     }
 
-    /// Minions whose turn in a batch job has come. Never over the fan-out: every minion would receive it.
+    /// Minions whose turn in a batch job has come. Never over the fan-out: every minion would
+    /// receive it.
     fn handle_released(&mut self, jid: JobId, ordinals: &RoaringBitmap) {
         let Some(offers) = self.replica.tables().offers_of(&jid) else { return };
-        let waiting = offers.groups.iter().fold(RoaringBitmap::new(), |all, (_, group)| all | group);
+        let waiting =
+            offers.groups.iter().fold(RoaringBitmap::new(), |all, (_, group)| all | group);
         let whom = ordinals & waiting;
         let due = self.clock.monotonic() + self.patience();
         self.ledger.release(jid, &whom, offers.opened, offers.expires, due);
@@ -288,12 +317,15 @@ impl Publishing {
         (remaining_ms > 0).then(|| Offer { job: signed.clone(), remaining_ms })
     }
 
-    /// Offers a job again, down the sessions: those who lack it are few, or were missed by the fan-out.
+    /// Offers a job again, down the sessions: those who lack it are few, or were missed by the
+    /// fan-out.
     fn offer(&self, due: &Due) {
         let signed = match self.replica.tables().signed_job(&due.jid) {
             Ok(Some(signed)) => signed,
             Ok(None) => return,
-            Err(error) => return tracing::error!(jid = %due.jid, %error, "an open job cannot be read"),
+            Err(error) => {
+                return tracing::error!(jid = %due.jid, %error, "an open job cannot be read");
+            }
         };
         let Some(offers) = self.replica.tables().offers_of(&due.jid) else { return };
         let now = self.clock.monotonic();
@@ -308,7 +340,8 @@ impl Publishing {
         }
     }
 
-    /// Offers their open jobs to those who have just come: a herd costs one look at each job, not one a minion.
+    /// Offers their open jobs to those who have just come: a herd costs one look at each job, not
+    /// one a minion.
     fn handle_seated(&mut self, first: Ordinal, seated: &mut mpsc::Receiver<Ordinal>) {
         let mut newcomers = RoaringBitmap::new();
         let mut next = Some(first);
@@ -320,7 +353,8 @@ impl Publishing {
             next = seated.try_recv().ok();
         }
 
-        // A minion without the fan-out waits for a first keepalive, which confirms that its session carries every job.
+        // A minion without the fan-out waits for a first keepalive, which confirms that its session
+        // carries every job.
         let without_fanout = newcomers & self.sessions.roster().without_fanout();
         if !without_fanout.is_empty()
             && let Some(keepalive) = self.current_keepalive(self.sequence)
@@ -349,7 +383,9 @@ impl Publishing {
     }
 
     fn patience(&self) -> Duration {
-        Duration::from_millis(self.replica.tables().settings().offer_again_ms.max(OFFER_AGAIN_MS_MIN))
+        Duration::from_millis(
+            self.replica.tables().settings().offer_again_ms.max(OFFER_AGAIN_MS_MIN),
+        )
     }
 
     fn round(&self) -> Round {
@@ -395,7 +431,9 @@ impl Publishing {
         let state = self.replica.tables();
         let mut ledger = Ledger::default();
         for jid in state.open_jobs() {
-            let (Some(held), Some(waiting)) = (state.job(&jid)?, state.waiting_for(&jid)) else { continue };
+            let (Some(held), Some(waiting)) = (state.job(&jid)?, state.waiting_for(&jid)) else {
+                continue;
+            };
             ledger.open(jid, waiting, held.opened, held.job.expires(), Duration::ZERO);
             self.newest_job = self.newest_job.max(Some(jid));
         }
@@ -414,7 +452,8 @@ impl Publishing {
         changed
     }
 
-    /// Tells operators, and every minion in its session: the keepalive that follows reaches those that listen to the fan-out.
+    /// Tells operators, and every minion in its session: the keepalive that follows reaches those
+    /// that listen to the fan-out.
     fn tell_quorum(&self, fresh: bool) {
         let master = format!("master {}", self.replica.id());
         let kind = if fresh { "quorum_regained" } else { "quorum_lost" };
@@ -440,8 +479,8 @@ impl Publishing {
         Duration::from_millis(self.replica.tables().settings().keepalive_interval_ms.max(1))
     }
 
-    /// Builds a keepalive that describes this moment. Returns `None` before the cluster is known here, because a minion could not
-    /// check it against anything.
+    /// Builds a keepalive that describes this moment. Returns `None` before the cluster is known
+    /// here, because a minion could not check it against anything.
     fn current_keepalive(&self, sequence: u64) -> Option<Keepalive> {
         let state = self.replica.tables();
         let cluster = state.cluster()?;
@@ -463,7 +502,8 @@ impl Publishing {
         })
     }
 
-    /// Sends a keepalive through the sessions of `minions`. A session whose queue is nearly full goes without this one.
+    /// Sends a keepalive through the sessions of `minions`. A session whose queue is nearly full
+    /// goes without this one.
     fn send_keepalive(&self, keepalive: Keepalive, minions: &RoaringBitmap) {
         let message = Arc::new(ToMinion::Keepalive(keepalive));
         let now = self.clock.monotonic();

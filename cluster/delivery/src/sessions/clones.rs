@@ -1,12 +1,13 @@
-//! Two agents under one key, as after a machine was copied. Why a restart never looks like that: [`saltern_wire::agent`].
+//! Two agents under one key, as after a machine was copied. Why a restart never looks like that:
+//! [`saltern_wire::agent`].
 //!
-//! Presence only says which agents to compare; the evidence is what the two agents said. So stale presence may delay a finding, and
-//! cannot make one up.
+//! Presence only says which agents to compare; the evidence is what the two agents said. So stale
+//! presence may delay a finding, and cannot make one up.
 
 use super::roster::SendQueue;
 use crate::inbox::settle;
-use saltern_consensus::replica::Replica;
 use saltern_consensus::handle::ProposeRequest;
+use saltern_consensus::replica::Replica;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::MinionId;
 use saltern_wire::agent::AgentReport;
@@ -14,7 +15,8 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::session::ToMinion;
 use std::sync::Arc;
 
-/// Tells `agent` of those `others` that it does not know; whether it ran at the same time as one of them.
+/// Tells `agent` of those `others` that it does not know; whether it ran at the same time as one of
+/// them.
 pub(super) fn compare<'a>(
     agent: &AgentReport,
     others: impl Iterator<Item = &'a AgentReport>,
@@ -30,7 +32,8 @@ pub(super) fn compare<'a>(
     is_cloned
 }
 
-/// Marks the key in the truth, which ends its sessions at every master. After a failure the next ping leads here again.
+/// Marks the key in the truth, which ends its sessions at every master. After a failure the next
+/// ping leads here again.
 pub(super) async fn report(replica: Arc<dyn Replica>, minion: MinionId, public_key: PublicKey) {
     tracing::warn!(%minion, "two machines work under the key of this minion");
     let command = Command::Key(KeyCommand::Cloned { minion, public_key });

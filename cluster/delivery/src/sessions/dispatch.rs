@@ -1,7 +1,8 @@
 //! Minions that an operator sends to another master: asked here, where they are attached.
 //!
-//! **Invariants.** A minion is asked to move, not disconnected: it uses this master until it has switched to the other one, and stays
-//! if it reaches none. Duplicate requests within a moment (a client that asks two masters, a repeated message) reach it once.
+//! **Invariants.** A minion is asked to move, not disconnected: it uses this master until it has
+//! switched to the other one, and stays if it reaches none. Duplicate requests within a moment (a
+//! client that asks two masters, a repeated message) reach it once.
 
 use super::Sessions;
 use super::roster::SessionId;
@@ -35,7 +36,8 @@ impl Dispatched {
 impl Sessions {
     /// Asks these minions to work through `to`, or through whichever other master is best for each.
     pub fn dispatch(&self, minions: &[Ordinal], to: Option<MasterId>) -> Vec<(Ordinal, Dispatch)> {
-        let wish = Arc::new(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: MOVE_WITHIN_MS });
+        let wish =
+            Arc::new(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: MOVE_WITHIN_MS });
         let now = self.shared.io.clock.monotonic();
         let mut dispatched = self.shared.dispatched.lock();
         let mut ask = |ordinal| match self.shared.roster.seated(ordinal) {

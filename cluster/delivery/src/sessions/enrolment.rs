@@ -11,8 +11,15 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::enrolment::{EnrolmentCommand, PROOFS_MAX, Proof};
 use saltern_wire::session::ToMinion;
 
-/// Has the key accepted if one of `proofs` is good. If no majority decides, it ends the session, so that the minion asks again.
-pub(super) async fn redeem(shared: &Shared, minion: &MinionId, key: &PublicKey, proofs: &[Proof], queue: &SendQueue) {
+/// Has the key accepted if one of `proofs` is good. If no majority decides, it ends the session, so
+/// that the minion asks again.
+pub(super) async fn redeem(
+    shared: &Shared,
+    minion: &MinionId,
+    key: &PublicKey,
+    proofs: &[Proof],
+    queue: &SendQueue,
+) {
     let replica = &shared.replica;
     let is_good = |proof: &&Proof| {
         let held = replica.tables().enrolment(proof.id).ok().flatten();

@@ -1,18 +1,22 @@
-//! Failover priority: when another master dies, standby sessions here are promoted before more returns are read.
+//! Failover priority: when another master dies, standby sessions here are promoted before more
+//! returns are read.
 //!
-//! If a thousand minions fail over to this master during a job to all, each step of their failover would wait for seconds behind the
-//! fleet's acceptances and returns. Those can wait: they stay in the minions' outboxes until they are committed. So while the priority
-//! lasts, a session that has sent one is not read further.
+//! If a thousand minions fail over to this master during a job to all, each step of their failover
+//! would wait for seconds behind the fleet's acceptances and returns. Those can wait: they stay in
+//! the minions' outboxes until they are committed. So while the priority lasts, a session that has
+//! sent one is not read further.
 //!
-//! **Invariants.** The priority ends when as many minions are seated as were told to fail over, and after [`PRIORITY_MAX`] at the
-//! latest: less than a minion waits for a pong. It begins at most once per [`CALM`], so a flapping link or a repeatedly suspected
-//! master holds returns back for at most a twentieth of the time.
+//! **Invariants.** The priority ends when as many minions are seated as were told to fail over, and
+//! after [`PRIORITY_MAX`] at the latest: less than a minion waits for a pong. It begins at most
+//! once per [`CALM`], so a flapping link or a repeatedly suspected master holds returns back for at
+//! most a twentieth of the time.
 
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long the priority lasts at most. Like the pause of a session that asks too much, less than its minion waits for a pong.
+/// How long the priority lasts at most. Like the pause of a session that asks too much, less than
+/// its minion waits for a pong.
 const PRIORITY_MAX: Duration = Duration::from_secs(2);
 
 /// Least time between the starts of two periods of priority.
@@ -64,7 +68,8 @@ impl FailoverPriority {
 
     /// Whether there is one now.
     pub(crate) fn is_on(&self, now: Duration) -> bool {
-        *self.on.borrow() && self.state.lock().began.is_some_and(|began| now.saturating_sub(began) < PRIORITY_MAX)
+        *self.on.borrow()
+            && self.state.lock().began.is_some_and(|began| now.saturating_sub(began) < PRIORITY_MAX)
     }
 
     /// Waits for the end of it.
@@ -108,7 +113,10 @@ mod tests {
         failover_priority.over().await;
         failover_priority.begin(1_000, Duration::ZERO);
         let a_little = Duration::from_millis(1);
-        assert!(tokio::time::timeout(PRIORITY_MAX - a_little, failover_priority.over()).await.is_err(), "it is on");
+        assert!(
+            tokio::time::timeout(PRIORITY_MAX - a_little, failover_priority.over()).await.is_err(),
+            "it is on"
+        );
         assert!(
             tokio::time::timeout(PRIORITY_MAX + a_little, failover_priority.over()).await.is_ok(),
             "that is long enough"

@@ -1,4 +1,5 @@
-//! Proves to minions which master list is the newest: a majority signs once for a whole batch of requests.
+//! Proves to minions which master list is the newest: a majority signs once for a whole batch of
+//! requests.
 
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
@@ -15,7 +16,8 @@ const AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// So many questions for one signature mean that a fleet is starting.
 const LARGE_BATCH: usize = 8;
 
-/// Pause after such a signature, in which more questions gather: each signature costs the masters as much as many handshakes.
+/// Pause after such a signature, in which more questions gather: each signature costs the masters
+/// as much as many handshakes.
 const GATHER: Duration = Duration::from_millis(250);
 
 /// A minion's question, and where the answer goes.
@@ -65,7 +67,8 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
                 let is_large = asked.len() >= LARGE_BATCH;
                 for (place, (_, answer)) in asked.drain(..).enumerate() {
                     let leaf = cast::saturating::<u32>(place);
-                    let proof = FreshnessProof { newest: newest.clone(), leaf, beside: tree.beside(place) };
+                    let proof =
+                        FreshnessProof { newest: newest.clone(), leaf, beside: tree.beside(place) };
                     // It may have left in this moment.
                     let _ = answer.send(proof);
                 }
@@ -74,7 +77,11 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
                 }
             }
             Err(cause) => {
-                tracing::info!(cause, minions = asked.len(), "minions that start wait for a majority of the masters")
+                tracing::info!(
+                    cause,
+                    minions = asked.len(),
+                    "minions that start wait for a majority of the masters"
+                )
             }
         }
     }
@@ -87,6 +94,7 @@ async fn sign(replica: &dyn Replica, tree: &NonceTree) -> Result<Signed<Newest>,
     let master_list = (master_list.generation, master_list.version);
     let age_seconds_max = replica.tables().settings().auth_max_stale_seconds;
     let newest = Newest { cluster, master_list, nonces: tree.root(), age_seconds_max };
-    let signature = replica.sign(&Signable::Newest(newest.clone())).await.map_err(|error| error.to_string())?;
+    let signature =
+        replica.sign(&Signable::Newest(newest.clone())).await.map_err(|error| error.to_string())?;
     Ok(Signed::with(&newest, signature))
 }

@@ -2,10 +2,11 @@
 
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::key::{KeyRecord, KeyState};
-use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::KeyStatus;
+use saltern_wire::testing::planted::{self, Planted};
 
-/// The standing of `key` among the records of the id it claims; `None` if the truth has never seen it there.
+/// The standing of `key` among the records of the id it claims; `None` if the truth has never seen
+/// it there.
 pub fn judge(records: &[KeyRecord], key: &PublicKey) -> Option<KeyStatus> {
     let record = records.iter().find(|record| record.public_key == *key)?;
     Some(match (record.state, record.ordinal) {
@@ -54,10 +55,19 @@ mod tests {
     #[test]
     fn a_key_stands_for_itself_not_for_its_id() {
         let records = [record(1, KeyState::Accepted, Some(7)), record(2, KeyState::Denied, None)];
-        assert_eq!(judge(&records, &PublicKey([1; 32])), Some(KeyStatus::Accepted { ordinal: Ordinal(7) }));
+        assert_eq!(
+            judge(&records, &PublicKey([1; 32])),
+            Some(KeyStatus::Accepted { ordinal: Ordinal(7) })
+        );
         assert_eq!(judge(&records, &PublicKey([2; 32])), Some(KeyStatus::Denied));
         assert_eq!(judge(&records, &PublicKey([3; 32])), None);
-        assert_eq!(judge(&[record(1, KeyState::Accepted, None)], &PublicKey([1; 32])), Some(KeyStatus::Pending));
-        assert_eq!(judge(&[record(1, KeyState::Rejected, Some(7))], &PublicKey([1; 32])), Some(KeyStatus::Rejected));
+        assert_eq!(
+            judge(&[record(1, KeyState::Accepted, None)], &PublicKey([1; 32])),
+            Some(KeyStatus::Pending)
+        );
+        assert_eq!(
+            judge(&[record(1, KeyState::Rejected, Some(7))], &PublicKey([1; 32])),
+            Some(KeyStatus::Rejected)
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! Rate limits per minion, per stranger (a minion whose key is not accepted) and per source of strangers.
+//! Rate limits per minion, per stranger (a minion whose key is not accepted) and per source of
+//! strangers.
 //!
-//! **Invariants.** What one of them is refused never depends on what another one does, with one exception: strangers share
-//! [`STRANGERS_PER_SECOND`], because each of them is an entry of the log, whatever name and address it comes under.
+//! **Invariants.** What one of them is refused never depends on what another one does, with one
+//! exception: strangers share [`STRANGERS_PER_SECOND`], because each of them is an entry of the
+//! log, whatever name and address it comes under.
 
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::{Bucket, Buckets};
@@ -16,13 +18,15 @@ use saltern_wire::session::{Call, CallError};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Unknown keys that are submitted a second: a rack that is switched on, not a flood. Each is an entry of the log.
+/// Unknown keys that are submitted a second: a rack that is switched on, not a flood. Each is an
+/// entry of the log.
 const STRANGERS_PER_SECOND: u32 = 200;
 
 /// Unknown keys that may come at once.
 const STRANGERS_BURST: u32 = 500;
 
-/// Unknown keys from one address a second: half of what all of them may, so that one never takes it all.
+/// Unknown keys from one address a second: half of what all of them may, so that one never takes it
+/// all.
 const SOURCE_PER_SECOND: u32 = 100;
 
 /// Unknown keys from one address that may come at once: a rack behind one router.
@@ -31,7 +35,8 @@ const SOURCE_BURST: u32 = 250;
 /// Addresses of strangers that are remembered.
 const SOURCES_MAX: usize = 8192;
 
-/// Attempts of one key to attach a second, in the long run: a minion's own back-off is slower after two.
+/// Attempts of one key to attach a second, in the long run: a minion's own back-off is slower after
+/// two.
 const ATTACHES_PER_SECOND: u32 = 1;
 
 /// Attempts that may come at once: masters that restart one after the other.
@@ -40,8 +45,8 @@ const ATTACHES_BURST: u32 = 30;
 /// Keys whose attempts are remembered: as many as there may be sessions.
 const KEYS_MAX: usize = 20_000;
 
-/// What one session may ask for a second, in units of [`super::calls::cost_of`]: a minion that drains its outbox over a fast link asks for
-/// some hundreds.
+/// What one session may ask for a second, in units of [`super::calls::cost_of`]: a minion that
+/// drains its outbox over a fast link asks for some hundreds.
 const UNITS_PER_SECOND: u32 = 2_000;
 
 /// What it may ask for at once.
@@ -66,7 +71,8 @@ pub struct Limits {
     attaches: Buckets<PublicKey>,
 }
 
-/// What a question for the newest master list costs a session, in units of its share: other masters work for it.
+/// What a question for the newest master list costs a session, in units of its share: other masters
+/// work for it.
 pub const PROOF_COST: u32 = 16;
 
 impl Limits {
@@ -90,14 +96,16 @@ impl Limits {
     }
 }
 
-/// Why a key that the truth does not hold is not shown to it; `None` if it is. What the truth would refuse anyway is refused
-/// here: each refusal of its own is an entry of the log, and strangers draw keys for nothing.
+/// Why a key that the truth does not hold is not shown to it; `None` if it is. What the truth would
+/// refuse anyway is refused here: each refusal of its own is an entry of the log, and strangers
+/// draw keys for nothing.
 pub fn full(replica: &dyn Replica, minion: &MinionId, network: Option<&String>) -> Option<String> {
     let state = replica.tables();
     if state.key(minion).is_some() {
         let denied = state.denied_of(minion).map_or(0, |denied| denied.len());
-        return (denied >= DENIED_KEYS_PER_ID_MAX)
-            .then(|| format!("the id belongs to another key, and {denied} more were denied for it already"));
+        return (denied >= DENIED_KEYS_PER_ID_MAX).then(|| {
+            format!("the id belongs to another key, and {denied} more were denied for it already")
+        });
     }
     if state.settings().auto_accept {
         return None;
@@ -110,7 +118,8 @@ pub fn source_of(peer: &str) -> &str {
     peer.rsplit_once(':').map_or(peer, |(host, _)| host)
 }
 
-/// Whose pending keys are counted together: an IPv4 address, or the /64 network of an IPv6 one. `None` where peers have other names.
+/// Whose pending keys are counted together: an IPv4 address, or the /64 network of an IPv6 one.
+/// `None` where peers have other names.
 pub fn network_of(peer: &str) -> Option<String> {
     let peer: SocketAddr = peer.parse().ok()?;
     Some(Client::Remote(source(peer.ip())).to_string())
@@ -135,7 +144,13 @@ impl Share {
     }
 
     /// Takes the price of what was asked; answers how long nothing more is read from this session.
-    pub fn spend(&mut self, units: u32, minion: &MinionId, rejections: &RejectionLog, now: Duration) -> Duration {
+    pub fn spend(
+        &mut self,
+        units: u32,
+        minion: &MinionId,
+        rejections: &RejectionLog,
+        now: Duration,
+    ) -> Duration {
         let pause = self.units.spend(units, now);
         if !pause.is_zero() {
             rejections.refuse(Reason::SessionRate);
@@ -157,7 +172,8 @@ impl Share {
         now: Duration,
     ) -> Result<(), CallError> {
         let Call::MineReport(reports) = call else { return Ok(()) };
-        // More than the burst is never there at once; what a call may carry is bounded by its parser.
+        // More than the burst is never there at once; what a call may carry is bounded by its
+        // parser.
         let count = cast::saturating::<u32>(reports.len()).clamp(1, MINE_BURST);
         if self.mine.take_many(count, now) {
             return Ok(());

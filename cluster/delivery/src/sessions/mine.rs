@@ -1,7 +1,7 @@
 //! The calls of a minion that carry targets: `mine.get`, and mine values with an `allow_tgt`.
 //!
-//! **Invariants.** A call has one budget for all of its targets. They are compiled and matched on a blocking thread, which minions
-//! get in turn, and the steps are charged to the session's share.
+//! **Invariants.** A call has one budget for all of its targets. They are compiled and matched on a
+//! blocking thread, which minions get in turn, and the steps are charged to the session's share.
 
 use super::calls::Caller;
 use super::{RETRY_AFTER_MS, Shared};
@@ -29,7 +29,9 @@ pub(super) async fn get(
 ) -> Result<Vec<MineEntry>, CallError> {
     let tables = Arc::clone(shared.replica.tables());
     let minion = caller.minion.clone();
-    let entries = within_budget(shared, caller, move |budget| read(&tables, &minion, &target, &function, budget));
+    let entries = within_budget(shared, caller, move |budget| {
+        read(&tables, &minion, &target, &function, budget)
+    });
 
     entries.await?.map_err(|error| match &error {
         SelectError::Store(error) => unreadable(error),
@@ -40,9 +42,15 @@ pub(super) async fn get(
     })
 }
 
-/// Refuses `reports` if an `allow_tgt` in them is invalid or too expensive. Once it is stored, every reader has to compile it.
-pub(super) async fn check_readers(shared: &Shared, caller: &Caller<'_>, reports: &[MineReport]) -> Result<(), CallError> {
-    let restriction = |report: &MineReport| Some((readers_of(report.value.as_ref()?)?, report.function.clone()));
+/// Refuses `reports` if an `allow_tgt` in them is invalid or too expensive. Once it is stored,
+/// every reader has to compile it.
+pub(super) async fn check_readers(
+    shared: &Shared,
+    caller: &Caller<'_>,
+    reports: &[MineReport],
+) -> Result<(), CallError> {
+    let restriction =
+        |report: &MineReport| Some((readers_of(report.value.as_ref()?)?, report.function.clone()));
     let restrictions: Vec<(Target, String)> = reports.iter().filter_map(restriction).collect();
     if restrictions.is_empty() {
         return Ok(());
@@ -72,7 +80,8 @@ fn read(
     tables.gather_mine(&owners, function, Some(reader), REPLY_BYTES_MAX)
 }
 
-/// Runs `work` with a full budget when it is the caller's turn, and charges the caller for the steps.
+/// Runs `work` with a full budget when it is the caller's turn, and charges the caller for the
+/// steps.
 async fn within_budget<T: Send + 'static>(
     shared: &Shared,
     caller: &Caller<'_>,

@@ -7,24 +7,28 @@
 //!     calls ──▶ Inbox, proposals, local reads
 //! ```
 //!
-//! * [`queue`] defers minions when too many attach at once: [`slots`] says until when, [`pace`] how many may attach per second.
+//! * [`queue`] defers minions when too many attach at once: [`slots`] says until when, [`pace`] how
+//!   many may attach per second.
 //! * [`freshness`] proves to minions that start which master list is the newest.
-//! * [`session`] is one session: a reader that decides and a [`writer`] that drains a bounded queue.
+//! * [`session`] is one session: a reader that decides and a [`writer`] that drains a bounded
+//!   queue.
 //! * [`clones`] notices two agents under one key.
-//! * [`standby`] sessions wait until their minion's own master is gone: [`promote`] tells them, [`moves`] counts who came.
+//! * [`standby`] sessions wait until their minion's own master is gone: [`promote`] tells them,
+//!   [`moves`] counts who came.
 //! * [`dispatch`] asks minions to move to another master at an operator's request.
-//! * [`roster`] holds all sessions; [`key_status`] looks up a key in the truth; [`calls`] answers requests; [`limits`] says
-//!   how much one minion may ask.
+//! * [`roster`] holds all sessions; [`key_status`] looks up a key in the truth; [`calls`] answers
+//!   requests; [`limits`] says how much one minion may ask.
 //!
-//! **Invariants.** The identity of a session is what its handshake proved. Attaching writes nothing to the log unless the
-//! key is unknown or the minion is a new incarnation. A session begins after a majority has confirmed that what is applied
-//! here is the newest, if there is one; from then on publishing ends it as soon as its revocation is applied, before the
-//! fan-out gets its next key.
+//! **Invariants.** The identity of a session is what its handshake proved. Attaching writes nothing
+//! to the log unless the key is unknown or the minion is a new incarnation. A session begins after
+//! a majority has confirmed that what is applied here is the newest, if there is one; from then on
+//! publishing ends it as soon as its revocation is applied, before the fan-out gets its next key.
 //!
-//! A minion that asks too much is read more slowly, refused or sent away ([`limits`]), counted and named.
+//! A minion that asks too much is read more slowly, refused or sent away ([`limits`]), counted and
+//! named.
 //!
-//! **It refuses** new sessions while this master has had no contact to a majority since its start, or none for longer
-//! than the setting `auth_max_stale_seconds`: it could not know of a revocation.
+//! **It refuses** new sessions while this master has had no contact to a majority since its start,
+//! or none for longer than the setting `auth_max_stale_seconds`: it could not know of a revocation.
 
 mod calls;
 mod clones;
@@ -72,11 +76,11 @@ use saltern_store::StoreError;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
-use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::{Attach, KeyStatus, ToMaster, ToMinion};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{MasterId, MinionId, Ordinal};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -85,16 +89,17 @@ use tokio_util::task::TaskTracker;
 /// How many times the time of a first word a minion that was let in has for each of the next ones.
 const PATIENCE: u32 = 2;
 
-/// Handshakes under way at one time. At about 0.3 ms of one core each they are done at once; what the bound is for are
-/// peers that say nothing for [`HANDSHAKE_TIMEOUT_MS`]. A little more than the ZMTP proxy lets in unproven
-/// ([`saltern_pubsub::zmq::ConnectionLimits::UNPROVEN_MAX`]): the ZMTP proxy is fair between sources, a semaphore is not.
+/// Handshakes under way at one time. At about 0.3 ms of one core each they are done at once; what
+/// the bound is for are peers that say nothing for [`HANDSHAKE_TIMEOUT_MS`]. A little more than the
+/// ZMTP proxy lets in unproven ([`saltern_pubsub::zmq::ConnectionLimits::UNPROVEN_MAX`]): the ZMTP
+/// proxy is fair between sources, a semaphore is not.
 const HANDSHAKES_MAX: usize = 4200;
 
 /// Sessions of one master: the file descriptors of one process, two a minion, end earlier.
 const SESSIONS_MAX: u64 = 20_000;
 
-/// Sessions of minions whose key is not accepted: a rack or two that wait for an operator. Accepted minions have the rest to
-/// themselves, however many strangers come.
+/// Sessions of minions whose key is not accepted: a rack or two that wait for an operator. Accepted
+/// minions have the rest to themselves, however many strangers come.
 const STRANGER_SESSIONS_MAX: u64 = 4_000;
 
 /// Grains and incarnations proposed at one time: each is an entry of its own, of up to 256 KiB.
@@ -103,14 +108,16 @@ const FACTS_IN_FLIGHT_MAX: usize = 8;
 /// Minions seated and not yet looked at by publishing. Its sweep finds those that did not fit.
 const SEATED_MAX: usize = 4096;
 
-/// How long a majority may take to confirm what is applied here: two of the longest round trips, generously.
+/// How long a majority may take to confirm what is applied here: two of the longest round trips,
+/// generously.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
 
-/// The same while a master has no contact to a majority: the heartbeats of a leader that is there come many times in it, and
-/// minions of a master that is cut off wait no longer than they must.
+/// The same while a master has no contact to a majority: the heartbeats of a leader that is there
+/// come many times in it, and minions of a master that is cut off wait no longer than they must.
 const CUT_OFF_WITHIN: Duration = Duration::from_secs(1);
 
-/// How long a minion's second session stays away from a master that has no room for it, in milliseconds.
+/// How long a minion's second session stays away from a master that has no room for it, in
+/// milliseconds.
 const STANDBY_RETRY_AFTER_MS: u64 = 60_000;
 
 /// Why a second session is not let in.
@@ -143,8 +150,8 @@ pub struct Parts {
     pub connections_max: u64,
 }
 
-/// The fan-out, shared between sessions, which admit and revoke, and publishing, which publishes and rekeys. Locked for one
-/// call at a time.
+/// The fan-out, shared between sessions, which admit and revoke, and publishing, which publishes
+/// and rekeys. Locked for one call at a time.
 #[derive(Clone)]
 pub struct SharedPublisher(Arc<Mutex<Publisher>>);
 
@@ -195,7 +202,8 @@ pub struct Shared {
     startups: states::Startups,
     /// Whom an operator lately wanted elsewhere.
     dispatched: Mutex<dispatch::Dispatched>,
-    /// Sessions that there is room for: as many as the ZMTP proxy lets in, if that is less than [`SESSIONS_MAX`].
+    /// Sessions that there is room for: as many as the ZMTP proxy lets in, if that is less than
+    /// [`SESSIONS_MAX`].
     places: u64,
 }
 
@@ -209,8 +217,14 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Accepts minions on `listener` until `cancel`, which also ends every session. Tasks are tracked by `tasks`.
-    pub fn start(parts: Parts, listener: Box<dyn Listener>, tasks: &TaskTracker, cancel: CancellationToken) -> Self {
+    /// Accepts minions on `listener` until `cancel`, which also ends every session. Tasks are
+    /// tracked by `tasks`.
+    pub fn start(
+        parts: Parts,
+        listener: Box<dyn Listener>,
+        tasks: &TaskTracker,
+        cancel: CancellationToken,
+    ) -> Self {
         let Parts {
             replica,
             io,
@@ -228,7 +242,11 @@ impl Sessions {
         tasks.spawn(confirm(Arc::clone(&replica), confirmations_waiting, cancel.clone()));
         let limits = Mutex::new(Limits::new(io.clock.monotonic()));
         let queue = Arc::new(Queue::open(&io, &credentials, Arc::clone(&rejections)));
-        tasks.spawn(Arc::clone(&queue).keep_pace(Arc::clone(&replica), presence.clone(), cancel.clone()));
+        tasks.spawn(Arc::clone(&queue).keep_pace(
+            Arc::clone(&replica),
+            presence.clone(),
+            cancel.clone(),
+        ));
         let (prover, proving) = freshness::Prover::new(Arc::clone(&replica));
         let stopping = cancel.clone();
         tasks.spawn(async move { stopping.run_until_cancelled(proving).await });
@@ -289,12 +307,14 @@ impl Sessions {
         &self.shared.inbox
     }
 
-    /// Over how long this master's minions should spread when it dies: as long as the others take to let them in, if they
-    /// cannot do so at once. Without others, they all come back to this one.
+    /// Over how long this master's minions should spread when it dies: as long as the others take
+    /// to let them in, if they cannot do so at once. Without others, they all come back to this
+    /// one.
     pub fn reconnect_window(&self) -> Duration {
         let others = self.shared.presence.room_of_others();
         let room = if others.rate == 0 { self.queue().room() } else { others };
-        let longest = Duration::from_millis(self.shared.replica.tables().settings().reconnect_window_ms_max);
+        let longest =
+            Duration::from_millis(self.shared.replica.tables().settings().reconnect_window_ms_max);
         pace::reconnect_window(self.shared.roster.counts().accepted, room, longest)
     }
 
@@ -313,12 +333,14 @@ impl Sessions {
         &self.shared.rejections
     }
 
-    /// Numbers of accepted minions that have just been seated and are to be offered their open jobs. For one taker.
+    /// Numbers of accepted minions that have just been seated and are to be offered their open
+    /// jobs. For one taker.
     pub(crate) fn take_seated(&self) -> Option<mpsc::Receiver<Ordinal>> {
         self.seated.lock().take()
     }
 
-    /// Remembers that this master has contact to a majority: without any since its start, no minion may attach.
+    /// Remembers that this master has contact to a majority: without any since its start, no minion
+    /// may attach.
     pub fn note_contact(&self) {
         self.shared.contact.store(true, Ordering::Relaxed);
     }
@@ -328,7 +350,8 @@ impl Sessions {
         self.shared.closed.store(true, Ordering::Relaxed);
     }
 
-    /// Ends the session of `key` at once with these last words, withdraws its right to the fan-out and its seat.
+    /// Ends the session of `key` at once with these last words, withdraws its right to the fan-out
+    /// and its seat.
     pub fn evict(&self, key: &PublicKey, last: Vec<ToMinion>) -> bool {
         let evicted = self.shared.roster.evict(key, last);
         if let Some(session) = &evicted {
@@ -344,7 +367,8 @@ impl Sessions {
         }
     }
 
-    /// Checks every session against the truth: those no longer allowed are evicted before this returns, the others check again.
+    /// Checks every session against the truth: those no longer allowed are evicted before this
+    /// returns, the others check again.
     pub fn verify_all(&self) {
         for session in self.shared.roster.list() {
             let key_status = match self.shared.key_status(&session.minion, &session.public_key) {
@@ -354,10 +378,16 @@ impl Sessions {
                     continue;
                 }
             };
-            // A key that the truth does not hold may be on its way there, unless it was accepted before.
+            // A key that the truth does not hold may be on its way there, unless it was accepted
+            // before.
             let missing = session.seat.map(|_| KeyStatus::Deleted);
-            match key_status.or(missing).filter(|key_status| key_status::farewell(*key_status).is_some()) {
-                Some(key_status) => _ = self.evict(&session.public_key, session::last_words(key_status)),
+            match key_status
+                .or(missing)
+                .filter(|key_status| key_status::farewell(*key_status).is_some())
+            {
+                Some(key_status) => {
+                    _ = self.evict(&session.public_key, session::last_words(key_status))
+                }
                 None => session.send_queue.recheck().notify_one(),
             }
         }
@@ -366,9 +396,15 @@ impl Sessions {
 
 impl Shared {
     /// What the truth thinks of `key` under the id `minion`; `None` if it has never seen it there.
-    pub fn key_status(&self, minion: &MinionId, key: &PublicKey) -> Result<Option<KeyStatus>, StoreError> {
+    pub fn key_status(
+        &self,
+        minion: &MinionId,
+        key: &PublicKey,
+    ) -> Result<Option<KeyStatus>, StoreError> {
         let state = self.replica.tables();
-        if let Some(key_status) = state.key(minion).and_then(|record| key_status::judge(&[record], key)) {
+        if let Some(key_status) =
+            state.key(minion).and_then(|record| key_status::judge(&[record], key))
+        {
             return Ok(Some(key_status));
         }
         Ok(key_status::judge(&state.denied_of(minion)?, key))
@@ -384,11 +420,16 @@ impl Shared {
         }
     }
 
-    /// This master's own address for its fan-out: as the master list says, which is what the operator named.
+    /// This master's own address for its fan-out: as the master list says, which is what the
+    /// operator named.
     fn fanout_address(&self) -> Address {
         let master_list = self.replica.tables().master_list().and_then(|signed| signed.peek().ok());
-        let own = master_list.as_ref().and_then(|master_list| master_list.master(self.replica.id()));
-        own.map_or_else(|| self.publisher.lock().address(), |master| master.endpoints.fanout.clone())
+        let own =
+            master_list.as_ref().and_then(|master_list| master_list.master(self.replica.id()));
+        own.map_or_else(
+            || self.publisher.lock().address(),
+            |master| master.endpoints.fanout.clone(),
+        )
     }
 
     /// The limits that all sessions share.
@@ -396,16 +437,23 @@ impl Shared {
         self.limits.lock()
     }
 
-    /// Whether a minion may try to attach now. One that keeps reconnecting delays no other minion; strangers have
-    /// a part of the sessions, and never the accepted minions' part.
-    fn admit(&self, served: &ServedSession, attach: &Attach, peer: &str) -> Result<(), &'static str> {
+    /// Whether a minion may try to attach now. One that keeps reconnecting delays no other minion;
+    /// strangers have a part of the sessions, and never the accepted minions' part.
+    fn admit(
+        &self,
+        served: &ServedSession,
+        attach: &Attach,
+        peer: &str,
+    ) -> Result<(), &'static str> {
         let now = self.io.clock.monotonic();
         if !self.limits().attach(served.public_key, now) {
             self.rejections.refuse_of(Reason::AttachRate, served.minion.as_str());
             return Err("this minion attaches too often");
         }
-        let accepted =
-            matches!(self.key_status(&served.minion, &served.public_key), Ok(Some(KeyStatus::Accepted { .. })));
+        let accepted = matches!(
+            self.key_status(&served.minion, &served.public_key),
+            Ok(Some(KeyStatus::Accepted { .. }))
+        );
         let counts = self.roster.counts();
         if attach.role.is_standby() {
             if !accepted {
@@ -413,7 +461,8 @@ impl Shared {
             }
             return standby::fits(counts, self.places).then_some(()).ok_or(NO_STANDBY);
         }
-        let strangers = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
+        let strangers =
+            counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
         if !accepted && strangers >= STRANGER_SESSIONS_MAX {
             self.rejections.refuse_of(Reason::StrangerSessions, limits::source_of(peer));
             return Err("too many minions wait for their acceptance");
@@ -421,15 +470,17 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes room for those who work through this master, of those who wait; minions of `spared` wait for good reason.
+    /// Makes room for those who work through this master, of those who wait; minions of `spared`
+    /// wait for good reason.
     pub(crate) fn make_room(&self, spared: Option<MasterId>) {
         let excess = standby::excess(self.roster.counts(), self.places);
         self.roster.dismiss_standbys(excess, spared, STANDBY_RETRY_AFTER_MS);
     }
 
-    /// Waits until whatever was acknowledged before is applied here, so that a decision about a key counts for every session
-    /// that begins after it. A master without contact asks as well, for a shorter time: one that wakes up has none for a moment,
-    /// and a majority that it only has to ask. If no majority answers, [`Shared::closed`] decides.
+    /// Waits until whatever was acknowledged before is applied here, so that a decision about a key
+    /// counts for every session that begins after it. A master without contact asks as well, for a
+    /// shorter time: one that wakes up has none for a moment, and a majority that it only has to
+    /// ask. If no majority answers, [`Shared::closed`] decides.
     async fn confirm(&self) {
         if planted::is(Planted::AuthenticateFromStaleFollower) {
             return;
@@ -460,11 +511,13 @@ impl Shared {
                 stale_ms / 1000
             ));
         }
-        (self.roster.counts().attached >= SESSIONS_MAX).then(|| format!("this master has its {SESSIONS_MAX} sessions"))
+        (self.roster.counts().attached >= SESSIONS_MAX)
+            .then(|| format!("this master has its {SESSIONS_MAX} sessions"))
     }
 }
 
-/// Asks for all minions that attach at one time together: a herd costs a few round trips, not one each.
+/// Asks for all minions that attach at one time together: a herd costs a few round trips, not one
+/// each.
 async fn confirm(
     replica: Arc<dyn Replica>,
     mut waiting: mpsc::Receiver<oneshot::Sender<()>>,
@@ -490,7 +543,12 @@ async fn confirm(
 }
 
 /// The accept loop.
-async fn accept(shared: Arc<Shared>, mut listener: Box<dyn Listener>, tasks: TaskTracker, cancel: CancellationToken) {
+async fn accept(
+    shared: Arc<Shared>,
+    mut listener: Box<dyn Listener>,
+    tasks: TaskTracker,
+    cancel: CancellationToken,
+) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     loop {
         let accepted = tokio::select! {
@@ -514,7 +572,12 @@ async fn accept(shared: Arc<Shared>, mut listener: Box<dyn Listener>, tasks: Tas
 }
 
 /// One link, from handshake to end.
-async fn attend(shared: Arc<Shared>, link: Link, permit: OwnedSemaphorePermit, ended: CancellationToken) {
+async fn attend(
+    shared: Arc<Shared>,
+    link: Link,
+    permit: OwnedSemaphorePermit,
+    ended: CancellationToken,
+) {
     let peer = link.peer.clone();
     let opened = tokio::select! {
         () = ended.cancelled() => return,
@@ -558,7 +621,8 @@ enum OpenError {
     },
 }
 
-/// Handshake and first message, each under its limit; `None` if the minion was given a slot instead, or left.
+/// Handshake and first message, each under its limit; `None` if the minion was given a slot
+/// instead, or left.
 async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Attach)>, OpenError> {
     let within = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let peer = link.peer.clone();
@@ -590,8 +654,11 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
             | ToMaster::Enrol(_)
             | ToMaster::AskNewest { .. },
         )) => Err(OpenError::NotAttached { peer }),
-        Ok(Err(saltern_pubsub::channel::SessionError::Transport(TransportError::Closed { .. }))) => {
-            // Minions do this routinely when a load balancer has sent them to a master that they did not want.
+        Ok(Err(saltern_pubsub::channel::SessionError::Transport(TransportError::Closed {
+            ..
+        }))) => {
+            // Minions do this routinely when a load balancer has sent them to a master that they
+            // did not want.
             tracing::debug!(%peer, "a minion left before it attached");
             Ok(None)
         }

@@ -6,7 +6,8 @@ use saltern_wire::session::MoveReason;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Bounds of the buckets, in seconds: from a seat that is free to a majority that has to be found first.
+/// Bounds of the buckets, in seconds: from a seat that is free to a majority that has to be found
+/// first.
 const SEAT_SECONDS: [f64; 8] = [0.001, 0.005, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0];
 
 /// Minions that came to this master from another one.

@@ -1,7 +1,8 @@
 //! Outbound messages in a session's queue, and how they are completed when they are sent.
 //!
-//! **Invariant.** A message says how things are when it leaves, not when it was queued: between the two its minion may have
-//! read slowly, or this process may have been frozen. An offer whose time ran out meanwhile does not leave at all.
+//! **Invariant.** A message says how things are when it leaves, not when it was queued: between the
+//! two its minion may have read slowly, or this process may have been frozen. An offer whose time
+//! ran out meanwhile does not leave at all.
 
 use saltern_wire::cast;
 use saltern_wire::codec::encode;
@@ -10,7 +11,8 @@ use saltern_wire::session::{Answer, ToMinion};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An offer that waited for less than this goes as it is: a copy of its own costs more than it says.
+/// An offer that waited for less than this goes as it is: a copy of its own costs more than it
+/// says.
 const WAIT_MIN: Duration = Duration::from_millis(20);
 
 /// Bytes that a message without a body of its own counts for.
@@ -26,17 +28,27 @@ pub struct Outbound {
 }
 
 impl Outbound {
-    /// What it counts for in a queue, in bytes: exact for none, and of the right size for those that can be large.
+    /// What it counts for in a queue, in bytes: exact for none, and of the right size for those
+    /// that can be large.
     pub fn weight(&self) -> usize {
         let body = match &*self.message {
             ToMinion::Offer(offer) => offer.job.encoded_len(),
             ToMinion::MasterList(master_list) => master_list.encoded_len(),
             ToMinion::Reply {
-                result: Ok(Answer::Mine(_) | Answer::Pillar(_) | Answer::Plan(_) | Answer::Files(_) | Answer::Slot(_)),
+                result:
+                    Ok(
+                        Answer::Mine(_)
+                        | Answer::Pillar(_)
+                        | Answer::Plan(_)
+                        | Answer::Files(_)
+                        | Answer::Slot(_),
+                    ),
                 ..
             } => encode(&*self.message).len(),
             ToMinion::Reply { result: Ok(Answer::Recorded(recorded)), .. } => recorded.len() * 16,
-            ToMinion::Labels(labels) => labels.iter().map(|(name, value)| name.len() + value.len()).sum(),
+            ToMinion::Labels(labels) => {
+                labels.iter().map(|(name, value)| name.len() + value.len()).sum()
+            }
             ToMinion::Reply { .. }
             | ToMinion::KeyStatus(_)
             | ToMinion::Newest(_)
@@ -54,7 +66,8 @@ impl Outbound {
         MESSAGE_BYTES + body
     }
 
-    /// The message as it leaves at `now`; `quorum` says whether this master is in contact with a majority.
+    /// The message as it leaves at `now`; `quorum` says whether this master is in contact with a
+    /// majority.
     pub fn open(self, now: Duration, quorum: impl FnOnce() -> bool) -> Option<Arc<ToMinion>> {
         let waited = self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         match &*self.message {
@@ -108,7 +121,9 @@ mod tests {
     }
 
     fn remaining(message: Option<Arc<ToMinion>>) -> Option<u64> {
-        message.map(|message| if let ToMinion::Offer(offer) = &*message { offer.remaining_ms } else { u64::MAX })
+        message.map(|message| {
+            if let ToMinion::Offer(offer) = &*message { offer.remaining_ms } else { u64::MAX }
+        })
     }
 
     #[test]
@@ -124,9 +139,15 @@ mod tests {
     #[test]
     fn a_pong_tells_of_the_quorum_that_is_there_when_it_leaves() {
         let pong = |quorum| Arc::new(ToMinion::Pong { sequence: 3, quorum });
-        for (queued, leaving, told) in [(true, true, true), (true, false, false), (false, true, false)] {
+        for (queued, leaving, told) in
+            [(true, true, true), (true, false, false), (false, true, false)]
+        {
             let outbound = Outbound { message: pong(queued), since: None };
-            assert_eq!(outbound.open(SECOND, || leaving).as_deref(), Some(&*pong(told)), "{queued} {leaving}");
+            assert_eq!(
+                outbound.open(SECOND, || leaving).as_deref(),
+                Some(&*pong(told)),
+                "{queued} {leaving}"
+            );
         }
     }
 }

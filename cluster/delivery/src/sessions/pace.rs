@@ -1,4 +1,5 @@
-//! How many minions a second this master takes on: from what a handshake costs it, and from whether it keeps up. Pure.
+//! How many minions a second this master takes on: from what a handshake costs it, and from whether
+//! it keeps up. Pure.
 //!
 //! ```text
 //!   rate = a share of all cores ÷ what a handshake's cryptography takes × ease
@@ -6,22 +7,25 @@
 //!          back in steps of a tenth
 //! ```
 //!
-//! Handshakes are measured in wall time, and the shortest of the newest few counts: the others were preempted.
-//! The factor `ease` accounts for that contention.
+//! Handshakes are measured in wall time, and the shortest of the newest few counts: the others were
+//! preempted. The factor `ease` accounts for that contention.
 //!
-//! Minions answer late when too many were let in: their hosts or the links to them are busy, with each other's handshakes in the
-//! worst case. Without that sign a fleet behind one host would try, run out of time and try again, for ever.
+//! Minions answer late when too many were let in: their hosts or the links to them are busy, with
+//! each other's handshakes in the worst case. Without that sign a fleet behind one host would try,
+//! run out of time and try again, for ever.
 //!
-//! **Invariants.** The rate never leaves what [`Pace::rate`] is given as its highest, and never falls below [`RATE_MIN`]. Peers
-//! that say nothing have no influence on it, nor have strangers that answer late; accepted minions that do so on purpose have none
-//! while one of the newest [`COSTS_KEPT`] does not.
+//! **Invariants.** The rate never leaves what [`Pace::rate`] is given as its highest, and never
+//! falls below [`RATE_MIN`]. Peers that say nothing have no influence on it, nor have strangers
+//! that answer late; accepted minions that do so on purpose have none while one of the newest
+//! [`COSTS_KEPT`] does not.
 
 use saltern_consensus::mesh::presence::AttachRoom;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Part of all cores that goes into the cryptography of handshakes, in thousandths. The rest of what attaching costs (the ZMTP proxy,
-/// the session, its seat, its subscription) is about twice as much again, and the group has to live beside it.
+/// Part of all cores that goes into the cryptography of handshakes, in thousandths. The rest of
+/// what attaching costs (the ZMTP proxy, the session, its seat, its subscription) is about twice as
+/// much again, and the group has to live beside it.
 const SHARE_THOUSANDTHS: u64 = 250;
 
 /// Least rate, a second: what the slowest machine does.
@@ -36,16 +40,19 @@ const BURST: f64 = 0.25;
 /// Least burst: a small fleet never meets a queue.
 const BURST_MIN: f64 = 128.0;
 
-/// Lateness that means that there is too much to do: a twentieth of the time that a handshake has. Heartbeats run elsewhere.
+/// Lateness that means that there is too much to do: a twentieth of the time that a handshake has.
+/// Heartbeats run elsewhere.
 const LATE: Duration = Duration::from_millis(250);
 
-/// A minion's answer that takes so long means the same: the longest round trip takes less than half of it.
+/// A minion's answer that takes so long means the same: the longest round trip takes less than half
+/// of it.
 const ANSWERED_LATE: Duration = Duration::from_millis(750);
 
 /// Looks without a handshake after which the answers before them say nothing any more.
 const IDLE_LOOKS_MAX: u32 = 10;
 
-/// What is left of the rate at the least, however late it is: thousands still come back in tens of seconds.
+/// What is left of the rate at the least, however late it is: thousands still come back in tens of
+/// seconds.
 const EASE_MIN: f64 = 0.05;
 
 /// Handshakes of which the shortest counts.
@@ -68,14 +75,22 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// `cost` is what a handshake took when it was tried at the start, and `cores` how many there are.
+    /// `cost` is what a handshake took when it was tried at the start, and `cores` how many there
+    /// are.
     pub fn new(cost: Duration, cores: usize) -> Self {
         let cores = u64::try_from(cores.max(1)).unwrap_or(1);
-        Self { cores, costs: VecDeque::from([cost]), waits: VecDeque::new(), ease: 1.0, worked: 0, idle: 0 }
+        Self {
+            cores,
+            costs: VecDeque::from([cost]),
+            waits: VecDeque::new(),
+            ease: 1.0,
+            worked: 0,
+            idle: 0,
+        }
     }
 
-    /// Records how long a handshake's cryptography took, and how long an accepted minion took to answer. The delays of strangers are
-    /// ignored: any peer can make a key.
+    /// Records how long a handshake's cryptography took, and how long an accepted minion took to
+    /// answer. The delays of strangers are ignored: any peer can make a key.
     pub fn handle_worked(&mut self, took: Duration, waited: Option<Duration>) {
         self.worked = self.worked.saturating_add(1);
         for (kept, newest) in [(&mut self.costs, Some(took)), (&mut self.waits, waited)] {
@@ -94,7 +109,8 @@ impl Pace {
         if self.idle >= IDLE_LOOKS_MAX {
             self.waits.clear();
         }
-        let is_slow = self.waits.len() >= COSTS_KEPT && self.waits.iter().all(|waited| *waited >= ANSWERED_LATE);
+        let is_slow = self.waits.len() >= COSTS_KEPT
+            && self.waits.iter().all(|waited| *waited >= ANSWERED_LATE);
         if late < LATE && !is_slow {
             self.ease = (self.ease * 1.1).min(1.0);
         } else if worked > 0 {
@@ -102,7 +118,8 @@ impl Pace {
         }
     }
 
-    /// Whether there has been no handshake for a while, and the rate has recovered from the last ones.
+    /// Whether there has been no handshake for a while, and the rate has recovered from the last
+    /// ones.
     pub fn is_idle(&self) -> bool {
         self.idle >= IDLE_LOOKS_MAX && self.ease >= 1.0
     }
@@ -112,7 +129,8 @@ impl Pace {
         self.costs.iter().min().copied().unwrap_or_default()
     }
 
-    /// How many a second, and how many at once. `highest` is what an operator allows, 0 for as many as go.
+    /// How many a second, and how many at once. `highest` is what an operator allows, 0 for as many
+    /// as go.
     pub fn rate(&self, highest: u32) -> (f64, f64) {
         let share = Duration::from_millis(SHARE_THOUSANDTHS * self.cores);
         let measured = share.as_secs_f64() / self.cost().as_secs_f64().max(1e-6);
@@ -125,8 +143,9 @@ impl Pace {
     }
 }
 
-/// Over how long `minions` that lost their master spread their first attempts at others, which have so much `room` together.
-/// Nothing for those that may come at once, and never more than `longest`: behind it, slots do the rest.
+/// Over how long `minions` that lost their master spread their first attempts at others, which have
+/// so much `room` together. Nothing for those that may come at once, and never more than `longest`:
+/// behind it, slots do the rest.
 pub fn reconnect_window(minions: u64, room: AttachRoom, longest: Duration) -> Duration {
     let behind = minions.saturating_sub(room.burst.into());
     let window = Duration::from_millis(behind.saturating_mul(1000) / u64::from(room.rate.max(1)));
@@ -146,7 +165,11 @@ mod tests {
     #[test]
     fn the_rate_follows_from_what_a_handshake_costs() {
         let mut pace = Pace::new(COST, 2);
-        assert_eq!(rate(&pace), 2000, "half a second of a core, at a quarter of a millisecond each");
+        assert_eq!(
+            rate(&pace),
+            2000,
+            "half a second of a core, at a quarter of a millisecond each"
+        );
         (0..15).for_each(|_| pace.handle_worked(COST * 4, Some(COST)));
         assert_eq!(rate(&pace), 2000, "they were interrupted");
         pace.handle_worked(COST * 4, Some(COST));
@@ -200,7 +223,11 @@ mod tests {
         let room = AttachRoom { rate: 1000, burst: 500 };
         let longest = Duration::from_secs(30);
         let window = |minions| reconnect_window(minions, room, longest).as_millis();
-        assert_eq!([0, 300, 500, 2_000, 6_000].map(window), [0, 0, 0, 1_500, 5_500], "nothing for a small fleet");
+        assert_eq!(
+            [0, 300, 500, 2_000, 6_000].map(window),
+            [0, 0, 0, 1_500, 5_500],
+            "nothing for a small fleet"
+        );
         assert_eq!(window(10_000_000), 30_000);
         assert_eq!(
             reconnect_window(100, AttachRoom::default(), longest),

@@ -1,19 +1,21 @@
-//! Detects dead or frozen masters and promotes the standby sessions of their minions; asks minions to fail back.
+//! Detects dead or frozen masters and promotes the standby sessions of their minions; asks minions
+//! to fail back.
 //!
 //! ```text
 //!   a peer misses a probe ─▶ doubted: asked once more ─▶ gone ─▶ Promote to every session here whose minion works through it
 //!   a standby is `failback_seconds` old, and its minion prefers this master ─▶ Move, at a limited rate
 //! ```
 //!
-//! [`Peers`] decides, [`follow`] probes and sends. A minion pings its master once more before it fails over, so a false alarm costs
-//! one ping.
+//! [`Peers`] decides, [`follow`] probes and sends. A minion pings its master once more before it
+//! fails over, so a false alarm costs one ping.
 //!
-//! **Invariants.** A master that has no contact to a majority says nothing of others: it is probably the one that is cut off.
+//! **Invariants.** A master that has no contact to a majority says nothing of others: it is
+//! probably the one that is cut off.
 
 use super::{Sessions, standby};
+use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
-use saltern_consensus::handle::Consensus;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
@@ -26,14 +28,16 @@ use tokio_util::sync::CancellationToken;
 /// Pause between two looks, while a master is missed or minions are called home.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a doubted master may take to say that it lives: the longest round trip between regions, twice.
+/// How long a doubted master may take to say that it lives: the longest round trip between regions,
+/// twice.
 const DENY_WITHIN: Duration = Duration::from_millis(600);
 
-/// How often those who still work through a dead master are told again: they attached meanwhile, or reached it that time.
+/// How often those who still work through a dead master are told again: they attached meanwhile, or
+/// reached it that time.
 const TELL_AGAIN: Duration = Duration::from_secs(5);
 
-/// Minions that change to this master a second when another one dies. A change costs a seat and a connection to the fan-out, and
-/// no handshake.
+/// Minions that change to this master a second when another one dies. A change costs a seat and a
+/// connection to the fan-out, and no handshake.
 const PROMOTIONS_PER_SECOND: u64 = 1_000;
 
 /// How long a minion may take to come home, in milliseconds.
@@ -135,7 +139,8 @@ async fn watch(consensus: &Consensus, sessions: &Sessions) {
                 tell(sessions, *peer, now);
             }
         }
-        let pause = if listed.is_subset(&consensus.answering()) { period::IDLE } else { LOOK_EVERY };
+        let pause =
+            if listed.is_subset(&consensus.answering()) { period::IDLE } else { LOOK_EVERY };
         tokio::select! {
             () = consensus.next_period(pause) => {}
             () = missed_probe => {}
@@ -181,23 +186,32 @@ async fn call_home(consensus: &Consensus, sessions: &Sessions) {
             continue;
         }
         let after = Duration::from_secs(settings.failback_seconds);
-        // The others are many, and a copy of them all each time is what a master of a large fleet does not have to spare.
-        let standbys =
-            sessions.roster().standbys(|standby| standby.preferred && now.saturating_sub(standby.since) >= after);
+        // The others are many, and a copy of them all each time is what a master of a large fleet
+        // does not have to spare.
+        let standbys = sessions
+            .roster()
+            .standbys(|standby| standby.preferred && now.saturating_sub(standby.since) >= after);
         asked.retain(|_, at| now.saturating_sub(*at) < standby::ASK_AGAIN);
         // Whole minions: the rest is for the next look.
         let due = standby::homecoming(&standbys, &asked, after, budget as usize, now);
         for (key, standby) in standbys.iter().filter(|(key, _)| due.contains(key)) {
             let to = Some(consensus.id());
             let reason = MoveReason::Failback;
-            standby.send_queue.push(Arc::new(ToMinion::Move { to, reason, within_ms: HOME_WITHIN_MS }));
+            standby.send_queue.push(Arc::new(ToMinion::Move {
+                to,
+                reason,
+                within_ms: HOME_WITHIN_MS,
+            }));
             asked.insert(*key, now);
             budget -= 1.0;
         }
         // One line for a fleet that comes home, not one for each look.
         called += due.len();
         if due.is_empty() && called > 0 {
-            tracing::info!(minions = std::mem::take(&mut called), "asked minions to fail back to this master");
+            tracing::info!(
+                minions = std::mem::take(&mut called),
+                "asked minions to fail back to this master"
+            );
         }
     }
 }
@@ -218,7 +232,11 @@ mod tests {
         let mut peers = Peers::default();
         let all = set(&[A, B]);
         let at = Duration::from_secs;
-        assert_eq!(peers.handle_look(&all, &set(&[]), true, at(0)), [], "never seen well: not missed");
+        assert_eq!(
+            peers.handle_look(&all, &set(&[]), true, at(0)),
+            [],
+            "never seen well: not missed"
+        );
         assert_eq!(peers.handle_look(&all, &all, true, at(1)), []);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(2)), [Step::Ask(A)]);
         peers.handle_asked(A, true);
@@ -230,7 +248,11 @@ mod tests {
         peers.handle_asked(A, false);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(4)), [Step::Tell(A)]);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(5)), []);
-        assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(9)), [Step::Tell(A)], "those who came meanwhile");
+        assert_eq!(
+            peers.handle_look(&all, &set(&[B]), true, at(9)),
+            [Step::Tell(A)],
+            "those who came meanwhile"
+        );
         assert_eq!(peers.handle_look(&all, &all, true, at(10)), [], "it is back");
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(11)), [Step::Ask(A)]);
     }
@@ -245,6 +267,10 @@ mod tests {
         peers.handle_asked(A, false);
         peers.handle_asked(B, false);
         assert_eq!(peers.handle_look(&all, &set(&[]), false, at(3)), []);
-        assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(4)), [Step::Tell(A)], "the leader was the dead one");
+        assert_eq!(
+            peers.handle_look(&all, &set(&[B]), true, at(4)),
+            [Step::Tell(A)],
+            "the leader was the dead one"
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! The queue of minions that want to attach, as the sessions share it: [`Slots`], whose rate follows from the [`Pace`].
+//! The queue of minions that want to attach, as the sessions share it: [`Slots`], whose rate
+//! follows from the [`Pace`].
 //!
-//! One task looks periodically whether the runtime of the sessions keeps up, and sets the rate. At the start a few
-//! handshakes are tried against ourselves, so that the first storm after a restart meets a measured rate.
+//! One task looks periodically whether the runtime of the sessions keeps up, and sets the rate. At
+//! the start a few handshakes are tried against ourselves, so that the first storm after a restart
+//! meets a measured rate.
 
 use super::pace::Pace;
 use super::slots::{SlotCounts, Slots, Verdict};
@@ -24,7 +26,8 @@ use tokio_util::sync::CancellationToken;
 /// How often the rate follows what was measured.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Handshakes that are tried at the start: the first of them find nothing in the caches. A few milliseconds.
+/// Handshakes that are tried at the start: the first of them find nothing in the caches. A few
+/// milliseconds.
 const TRIES: usize = 6;
 
 /// What the queue is like, for metrics and for the keepalive.
@@ -77,7 +80,8 @@ impl Queue {
         Self { io: io.clone(), rejections, state: Mutex::new(State { slots, pace, burst }) }
     }
 
-    /// A peer from `source` has begun a handshake. `Some` is the slot that it is sent instead of the handshake's reply.
+    /// A peer from `source` has begun a handshake. `Some` is the slot that it is sent instead of
+    /// the handshake's reply.
     pub(crate) fn arrive(&self, source: &str, ticket: Option<Ticket>) -> Option<Slot> {
         let secret = draw(self.io.entropy.as_ref());
         let now = self.io.clock.monotonic();
@@ -91,8 +95,8 @@ impl Queue {
         }
     }
 
-    /// A handshake with `source` is over: if it brought a session, how long it kept this side busy, and how long the other one
-    /// took to answer, if that is a minion whose key is accepted.
+    /// A handshake with `source` is over: if it brought a session, how long it kept this side busy,
+    /// and how long the other one took to answer, if that is a minion whose key is accepted.
     pub(crate) fn handle_over(&self, source: &str, took: Option<(Duration, Option<Duration>)>) {
         let mut state = self.state.lock();
         state.slots.handle_over(source, took.is_some());
@@ -107,11 +111,17 @@ impl Queue {
         let rate = state.slots.rate();
         let burst = state.burst;
         let cost = state.pace.cost();
-        QueueState { rate, burst, cost, waiting: state.slots.waiting(), counts: state.slots.counts() }
+        QueueState {
+            rate,
+            burst,
+            cost,
+            waiting: state.slots.waiting(),
+            counts: state.slots.counts(),
+        }
     }
 
-    /// Follows what is measured and what is allowed, until `cancel`. Runs where the sessions run, whose lateness it measures.
-    /// The other masters hear of it over `presence`.
+    /// Follows what is measured and what is allowed, until `cancel`. Runs where the sessions run,
+    /// whose lateness it measures. The other masters hear of it over `presence`.
     pub(crate) async fn keep_pace(
         self: Arc<Self>,
         replica: Arc<dyn Replica>,
@@ -120,7 +130,11 @@ impl Queue {
     ) {
         loop {
             let is_idle = self.state.lock().pace.is_idle();
-            let pause = if is_idle { period::until_next(&*self.io.clock, period::IDLE) } else { LOOK_EVERY };
+            let pause = if is_idle {
+                period::until_next(&*self.io.clock, period::IDLE)
+            } else {
+                LOOK_EVERY
+            };
             let before = self.io.clock.monotonic();
             tokio::select! {
                 () = cancel.cancelled() => return,
@@ -143,14 +157,17 @@ impl Queue {
     }
 }
 
-/// What this side's part of a handshake takes here: the shortest of a few, because what disturbs one of them makes it longer.
+/// What this side's part of a handshake takes here: the shortest of a few, because what disturbs
+/// one of them makes it longer.
 fn try_handshakes(io: &Io, credentials: &MasterCredentials) -> Duration {
     let minion = Identity::from_seed(draw(io.entropy.as_ref()));
     let entropy = io.entropy.as_ref();
     let Ok(id) = MinionId::new("this-master-itself") else { return Duration::ZERO };
-    let expectation = Expectation { ca: credentials.ca.fingerprint(), cluster: None, generation_min: 0 };
+    let expectation =
+        Expectation { ca: credentials.ca.fingerprint(), cluster: None, generation_min: 0 };
     let attempt = || {
-        let mut initiator = Initiator::new(minion.clone(), id.clone(), expectation.clone(), entropy);
+        let mut initiator =
+            Initiator::new(minion.clone(), id.clone(), expectation.clone(), entropy);
         let hello = initiator.hello().ok()?;
         let began = io.clock.monotonic();
         let MasterCredentials { identity, certificate, ca } = credentials.clone();

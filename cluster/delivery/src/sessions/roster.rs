@@ -1,11 +1,12 @@
 //! The sessions of this master, by public key.
 //!
-//! Sessions are known by the key that their handshake proved, not by the id it claims: a stranger who claims a minion's id
-//! never meets that minion's session.
+//! Sessions are known by the key that their handshake proved, not by the id it claims: a stranger
+//! who claims a minion's id never meets that minion's session.
 //!
-//! **Invariants.** At most one session a key: a second one ends the first. A capability and a place among the accepted are
-//! given together and taken together. A session that has been ended is sent nothing but its farewell, so that a minion that was
-//! revoked never receives the fan-out key that follows: *end, then rekey* is the order in which publishing calls.
+//! **Invariants.** At most one session a key: a second one ends the first. A capability and a place
+//! among the accepted are given together and taken together. A session that has been ended is sent
+//! nothing but its farewell, so that a minion that was revoked never receives the fan-out key that
+//! follows: *end, then rekey* is the order in which publishing calls.
 //!
 //! One lock, held for the length of one decision and never across an await.
 
@@ -26,15 +27,17 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// Most messages that wait for one minion. A minion that drains nothing is ended long before the memory is felt: messages
-/// are shared between sessions.
+/// Most messages that wait for one minion. A minion that drains nothing is ended long before the
+/// memory is felt: messages are shared between sessions.
 pub const QUEUE_MAX: usize = 512;
 
-/// Most bytes that wait for one minion, counted as if they were its alone: a few of the largest messages. It bounds what replies
-/// of many kinds make a master keep for minions that ask and do not read.
+/// Most bytes that wait for one minion, counted as if they were its alone: a few of the largest
+/// messages. It bounds what replies of many kinds make a master keep for minions that ask and do
+/// not read.
 pub const QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Places in a queue that offers leave to everything else, so that a burst of jobs never ends a session.
+/// Places in a queue that offers leave to everything else, so that a burst of jobs never ends a
+/// session.
 const QUEUE_RESERVE: usize = QUEUE_MAX / 4;
 
 /// How long it is remembered when a seat was given: far longer than a minion takes to subscribe.
@@ -44,7 +47,8 @@ pub const RECENT_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId(pub u64);
 
-/// A message that waits, with the bytes that it counts for and a permit that is released when it leaves the queue.
+/// A message that waits, with the bytes that it counts for and a permit that is released when it
+/// leaves the queue.
 type Waiting = (Outbound, usize, Option<OwnedSemaphorePermit>);
 
 /// The end of a send queue that a session's writer drains.
@@ -62,7 +66,8 @@ impl QueueReceiver {
     }
 }
 
-/// How others reach a session's task. Cheap to clone and small to keep: many hold one of every minion.
+/// How others reach a session's task. Cheap to clone and small to keep: many hold one of every
+/// minion.
 #[derive(Clone)]
 pub struct SendQueue(Arc<QueueStatus>);
 
@@ -78,7 +83,8 @@ struct QueueStatus {
 }
 
 impl SendQueue {
-    /// A send queue and the end that the session's writer drains. `ended` is cancelled when the session is to end.
+    /// A send queue and the end that the session's writer drains. `ended` is cancelled when the
+    /// session is to end.
     pub fn new(ended: CancellationToken) -> (Self, QueueReceiver) {
         let (queue, drain) = mpsc::channel(QUEUE_MAX);
         let bytes: Arc<AtomicUsize> = Arc::default();
@@ -113,16 +119,25 @@ impl SendQueue {
         }
     }
 
-    /// Queues an offer if there is room; says whether there was. One that is lost is offered again by the sweep. What remains of
-    /// its time is as of `now`, monotonic.
+    /// Queues an offer if there is room; says whether there was. One that is lost is offered again
+    /// by the sweep. What remains of its time is as of `now`, monotonic.
     pub fn offer(&self, offer: Arc<ToMinion>, now: Duration) -> bool {
         let room = self.0.queue.capacity() > QUEUE_RESERVE && !self.0.ended.is_cancelled();
-        room && self.queue(Outbound { message: offer, since: Some(now) }, QUEUE_BYTES_MAX / 4 * 3, None)
+        room && self.queue(
+            Outbound { message: offer, since: Some(now) },
+            QUEUE_BYTES_MAX / 4 * 3,
+            None,
+        )
     }
 
-    /// Queues a message, unless the places are taken or more than `bytes_max` would wait. A message that nothing waits in front of
-    /// always fits.
-    fn queue(&self, outbound: Outbound, bytes_max: usize, permit: Option<OwnedSemaphorePermit>) -> bool {
+    /// Queues a message, unless the places are taken or more than `bytes_max` would wait. A message
+    /// that nothing waits in front of always fits.
+    fn queue(
+        &self,
+        outbound: Outbound,
+        bytes_max: usize,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> bool {
         let bytes = outbound.weight();
         let before = self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
         let fits = before == 0 || before + bytes <= bytes_max;
@@ -234,9 +249,10 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// A new session. One that the same key had is ended with a word to stay away for `retry_after_ms`, and returned with what it
-    /// still holds. Its place in presence goes over to the new one, so that a minion that attaches anew is never away; not to
-    /// one that waits, whose minion is elsewhere.
+    /// A new session. One that the same key had is ended with a word to stay away for
+    /// `retry_after_ms`, and returned with what it still holds. Its place in presence goes over to
+    /// the new one, so that a minion that attaches anew is never away; not to one that waits, whose
+    /// minion is elsewhere.
     pub fn insert(&self, mut session: Session, retry_after_ms: u64) -> Option<Session> {
         let mut table = self.table.lock();
         let mut replaced = table.take(&session.public_key);
@@ -247,7 +263,8 @@ impl Roster {
             let reason = format!("{} attached again: the newer session stays", old.minion);
             let other = ToMinion::OtherAgent { number: session.agent.number };
             let other = old.agent.is_unaware_of(&session.agent).then_some(other);
-            old.send_queue.end(other.into_iter().chain([ToMinion::Bye { reason, retry_after_ms }]).collect());
+            old.send_queue
+                .end(other.into_iter().chain([ToMinion::Bye { reason, retry_after_ms }]).collect());
         }
         if session.standby.is_some() {
             table.standbys.insert(session.public_key);
@@ -256,10 +273,13 @@ impl Roster {
         replaced
     }
 
-    /// The session is accepted from now on; false if it is no longer the one of its key, or has been ended.
+    /// The session is accepted from now on; false if it is no longer the one of its key, or has
+    /// been ended.
     pub fn accept(&self, key: &PublicKey, id: SessionId, seat: Seat) -> bool {
         let mut table = self.table.lock();
-        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return false };
+        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
+            return false;
+        };
         if session.send_queue.is_ended() {
             return false;
         }
@@ -275,13 +295,17 @@ impl Roster {
         true
     }
 
-    /// What the session waits for from now on, if it is still the one of its key. Since when it does stays as it was.
+    /// What the session waits for from now on, if it is still the one of its key. Since when it
+    /// does stays as it was.
     pub fn set_standby(&self, key: &PublicKey, id: SessionId, standby: Option<Standby>) {
         let mut table = self.table.lock();
-        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return };
+        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
+            return;
+        };
         let since = session.standby.as_ref().map(|before| before.since);
         let waits = standby.is_some();
-        session.standby = standby.map(|standby| Standby { since: since.unwrap_or(standby.since), ..standby });
+        session.standby =
+            standby.map(|standby| Standby { since: since.unwrap_or(standby.since), ..standby });
         if waits {
             table.standbys.insert(*key);
         } else {
@@ -289,10 +313,13 @@ impl Roster {
         }
     }
 
-    /// What the session's agent says of itself from now on, if the session is still the one of its key.
+    /// What the session's agent says of itself from now on, if the session is still the one of its
+    /// key.
     pub fn set_agent(&self, key: &PublicKey, id: SessionId, agent: AgentReport) {
         let mut table = self.table.lock();
-        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return };
+        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
+            return;
+        };
         let lacks_fanout = agent.fanout_error.is_some();
         session.agent = agent;
 
@@ -304,7 +331,8 @@ impl Roster {
         }
     }
 
-    /// Returns the numbers of the accepted minions that cannot reach the fan-out and need everything through their sessions.
+    /// Returns the numbers of the accepted minions that cannot reach the fan-out and need
+    /// everything through their sessions.
     pub fn without_fanout(&self) -> RoaringBitmap {
         self.table.lock().without_fanout.clone()
     }
@@ -313,7 +341,8 @@ impl Roster {
     pub fn standbys(&self, wanted: impl Fn(&Standby) -> bool) -> Vec<(PublicKey, Standby)> {
         let table = self.table.lock();
         let session = |key: &PublicKey| {
-            let standby = table.by_key.get(key)?.standby.as_ref().filter(|standby| wanted(standby))?;
+            let standby =
+                table.by_key.get(key)?.standby.as_ref().filter(|standby| wanted(standby))?;
             Some((*key, standby.clone()))
         };
         table.standbys.iter().filter_map(session).collect()
@@ -364,8 +393,8 @@ impl Roster {
         self.table.lock().ordinals.intersection_len(targets)
     }
 
-    /// The numbers of minions whose seat was given at `since` or later, by the monotonic clock; at most [`RECENT_MAX`] back.
-    /// Some of them may have left.
+    /// The numbers of minions whose seat was given at `since` or later, by the monotonic clock; at
+    /// most [`RECENT_MAX`] back. Some of them may have left.
     pub fn seated_since(&self, since: Duration) -> RoaringBitmap {
         let mut table = self.table.lock();
         table.forget_seats(since);
@@ -378,7 +407,9 @@ impl Roster {
         let both = targets & &table.ordinals;
         let session = |ordinal| table.accepted.get(&ordinal).and_then(|key| table.by_key.get(key));
         let seated = both.iter().filter_map(session);
-        seated.filter_map(|session| session.seat.map(|seat| (seat, session.send_queue.clone()))).collect()
+        seated
+            .filter_map(|session| session.seat.map(|seat| (seat, session.send_queue.clone())))
+            .collect()
     }
 
     /// The accepted session of the minion with this number.
@@ -478,10 +509,16 @@ mod tests {
         assert_eq!((replaced.id, replaced.seat), (SessionId(1), Some(seat(7))));
         assert!(old.is_ended());
         assert!(matches!(old.last_words(), [ToMinion::Bye { retry_after_ms: 5, .. }]));
-        assert!(roster.remove(&PublicKey([1; 32]), SessionId(1)).is_none(), "it is not the one of its key any more");
+        assert!(
+            roster.remove(&PublicKey([1; 32]), SessionId(1)).is_none(),
+            "it is not the one of its key any more"
+        );
         assert!(!roster.accept(&PublicKey([1; 32]), SessionId(1), seat(7)));
         assert_eq!(roster.counts(), Counts { attached: 1, accepted: 0, standby: 0 });
-        assert!(roster.remove(&PublicKey([1; 32]), SessionId(2)).expect("the second").shown, "it took the seat over");
+        assert!(
+            roster.remove(&PublicKey([1; 32]), SessionId(2)).expect("the second").shown,
+            "it took the seat over"
+        );
     }
 
     #[test]
@@ -499,8 +536,9 @@ mod tests {
     fn a_burst_of_offers_leaves_room_and_a_full_queue_ends_the_session() {
         let (session, _drain) = session(1, 1);
         let message = Arc::new(ToMinion::Pong { sequence: 1, quorum: true });
-        let offered =
-            (0..QUEUE_MAX * 2).filter(|_| session.send_queue.offer(Arc::clone(&message), Duration::ZERO)).count();
+        let offered = (0..QUEUE_MAX * 2)
+            .filter(|_| session.send_queue.offer(Arc::clone(&message), Duration::ZERO))
+            .count();
         assert_eq!(offered, QUEUE_MAX - QUEUE_RESERVE);
         for _ in 0..QUEUE_RESERVE {
             session.send_queue.push(Arc::clone(&message));
@@ -516,7 +554,13 @@ mod tests {
             let stamp = MineStamp { incarnation: 1, counter: 1 };
             let minion = MinionId::new("web-1").expect("an id");
             let function = "f".into();
-            let entry = MineEntry { minion, function, value: "x".repeat(bytes).into(), stamp, readers: None };
+            let entry = MineEntry {
+                minion,
+                function,
+                value: "x".repeat(bytes).into(),
+                stamp,
+                readers: None,
+            };
             let result = Ok(Answer::Mine(vec![entry]));
             Arc::new(ToMinion::Reply { sequence: 1, revision: LogIndex(1), result })
         };
@@ -553,7 +597,10 @@ mod tests {
             ));
         }
         assert_eq!(roster.table.lock().recent.len(), 61, "no longer than it matters");
-        assert_eq!(roster.seated_since(Duration::from_secs(88)), RoaringBitmap::from_iter([88, 89, 90]));
+        assert_eq!(
+            roster.seated_since(Duration::from_secs(88)),
+            RoaringBitmap::from_iter([88, 89, 90])
+        );
         assert_eq!(roster.count_of(&RoaringBitmap::from_iter([1, 90, 91])), 2);
     }
 

@@ -1,4 +1,5 @@
-//! One session: a reader that decides, and a writer that drains a bounded queue. Both in one task, both ended together.
+//! One session: a reader that decides, and a writer that drains a bounded queue. Both in one task,
+//! both ended together.
 //!
 //! ```text
 //!   look ─▶ unknown ─▶ submit the key ─▶ look
@@ -7,9 +8,10 @@
 //!        ─▶ rejected, denied, deleted ─▶ last words
 //! ```
 //!
-//! **Invariants.** Only the reader decides the key status, from the truth, whenever it is told to check again. It checks a second time
-//! between seating and the grant: a revocation in between is either seen by that check or finds the session in the roster. A minion
-//! that is not accepted gets answers to pings and nothing else.
+//! **Invariants.** Only the reader decides the key status, from the truth, whenever it is told to
+//! check again. It checks a second time between seating and the grant: a revocation in between is
+//! either seen by that check or finds the session in the roster. A minion that is not accepted gets
+//! answers to pings and nothing else.
 
 use crate::inbox::{late, settle, unreadable};
 use crate::sessions::calls::{
@@ -37,9 +39,9 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::fetch::FileCall;
 use saltern_wire::freshness::Nonce;
 use saltern_wire::session::{
-    Answer, Attach, Call, Grant, KeyStatus, MoveReason, CallError, SessionRole, ToMaster, ToMinion,
+    Answer, Attach, Call, CallError, Grant, KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion,
 };
-use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal, LogIndex};
+use saltern_wire::{LogIndex, LogicalTime, MasterId, MinionId, Ordinal};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -53,8 +55,8 @@ const CALLS_IN_FLIGHT_MAX: usize = 64;
 /// Longest time that a call may take, whatever the minion says it waits.
 const CALL_DEADLINE_MS_MAX: u64 = 60_000;
 
-/// How long a session that was replaced by one of the same key stays away: two processes under one identity would otherwise
-/// evict each other without end.
+/// How long a session that was replaced by one of the same key stays away: two processes under one
+/// identity would otherwise evict each other without end.
 const REPLACED_RETRY_AFTER_MS: u64 = 30_000;
 
 /// How long a stranger stays away while no more keys may be pending.
@@ -66,7 +68,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Pause before what a missing quorum prevented is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// The least time between two notices that a long message is still arriving. A minion waits 4 s for a sign of life.
+/// The least time between two notices that a long message is still arriving. A minion waits 4 s for
+/// a sign of life.
 const RECEIVING_NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How a session begins.
@@ -80,7 +83,12 @@ pub(crate) struct Opening {
 }
 
 /// Serves one minion until it leaves or `ended` is cancelled.
-pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Opening, ended: CancellationToken) {
+pub(crate) async fn run(
+    shared: Arc<Shared>,
+    served: ServedSession,
+    opening: Opening,
+    ended: CancellationToken,
+) {
     let ServedSession { minion, public_key, sender, receiver, worked: _, waited: _ } = served;
     let Opening { mut attach, id, peer } = opening;
     let agent = std::mem::take(&mut attach.agent).bounded();
@@ -97,7 +105,10 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         shown: false,
         send_queue: send_queue.clone(),
     };
-    let replaced = shared.roster.insert(session, REPLACED_RETRY_AFTER_MS).inspect(|replaced| shared.release(replaced));
+    let replaced = shared
+        .roster
+        .insert(session, REPLACED_RETRY_AFTER_MS)
+        .inspect(|replaced| shared.release(replaced));
     let replaced = replaced.map(|replaced| replaced.agent);
     let role = attach.role;
     tracing::debug!(%minion, ?role, "a minion attached");
@@ -122,7 +133,9 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         replaced,
         reporting_clone: false,
         moved: match role {
-            SessionRole::Primary { moved } => moved.map(|reason| (reason, shared.io.clock.monotonic())),
+            SessionRole::Primary { moved } => {
+                moved.map(|reason| (reason, shared.io.clock.monotonic()))
+            }
             SessionRole::Standby { .. } => None,
         },
         role,
@@ -143,7 +156,8 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
     }
     match shared.roster.remove(&who.public_key, id) {
         Some(session) => shared.release(&session),
-        // Evicted or replaced in the middle of being seated: presence may have learned of it after it was taken out.
+        // Evicted or replaced in the middle of being seated: presence may have learned of it after
+        // it was taken out.
         None if who.shown.load(Ordering::Relaxed)
             && shared.roster.get(&who.public_key).is_none_or(|newer| !newer.shown) =>
         {
@@ -163,8 +177,8 @@ struct Who {
     peer: String,
     attach: Attach,
     send_queue: SendQueue,
-    /// Allows one unbatched write (grains, mine values) at a time, so a minion with many of them cannot take the few permits that all
-    /// minions share.
+    /// Allows one unbatched write (grains, mine values) at a time, so a minion with many of them
+    /// cannot take the few permits that all minions share.
     own_entries: Semaphore,
     /// Steps that its targets took and that its share has not been charged for yet.
     unpaid_steps: Arc<AtomicU64>,
@@ -283,7 +297,10 @@ impl Reader<'_> {
     /// What this message costs the session, in units of its share.
     fn cost(&self, message: &ToMaster) -> u32 {
         match message {
-            ToMaster::Ping { .. } | ToMaster::Attach(_) | ToMaster::Want { .. } | ToMaster::Role(_) => 1,
+            ToMaster::Ping { .. }
+            | ToMaster::Attach(_)
+            | ToMaster::Want { .. }
+            | ToMaster::Role(_) => 1,
             ToMaster::AskNewest { .. } | ToMaster::Report(_) | ToMaster::Enrol(_) => PROOF_COST,
             ToMaster::Call { call: call @ Call::MineGet { .. }, .. } => {
                 cost_of(call).saturating_add(cost_of_target(self.shared))
@@ -330,7 +347,9 @@ impl Reader<'_> {
             let shared = Arc::clone(self.shared);
             let who = Arc::clone(self.who);
             let left = self.left;
-            self.work.push(async move { Done::Seated(seat(&shared, &who, ordinal, left).await) }.boxed());
+            self.work.push(
+                async move { Done::Seated(seat(&shared, &who, ordinal, left).await) }.boxed(),
+            );
         }
     }
 
@@ -344,7 +363,8 @@ impl Reader<'_> {
         let now = self.shared.io.clock.monotonic();
         let source = source_of(&self.who.peer);
         let network = network_of(&self.who.peer);
-        if let Some(reason) = full(self.shared.replica.as_ref(), &self.who.minion, network.as_ref()) {
+        if let Some(reason) = full(self.shared.replica.as_ref(), &self.who.minion, network.as_ref())
+        {
             self.shared.rejections.refuse_of(Reason::PendingKeys, source);
             return self.end(&reason, FULL_RETRY_AFTER_MS);
         }
@@ -358,7 +378,8 @@ impl Reader<'_> {
             let minion = who.minion.clone();
             let public_key = who.public_key;
             let key = KeyCommand::Submit { minion, public_key, source: network };
-            settle(shared.replica.propose(ProposeRequest::control(Command::Key(key))).await).map(|_| ())
+            settle(shared.replica.propose(ProposeRequest::control(Command::Key(key))).await)
+                .map(|_| ())
         };
         self.work.push(submit.map(Done::Submitted).boxed());
     }
@@ -369,7 +390,8 @@ impl Reader<'_> {
             Done::Proved => self.proving = false,
             Done::ReportedClone => self.reporting_clone = false,
             Done::Submitted(Ok(())) => {
-                // Only now is it held that the truth knows the key: not finding it from here on means that it was deleted.
+                // Only now is it held that the truth knows the key: not finding it from here on
+                // means that it was deleted.
                 self.told = self.told.or(Some(KeyStatus::Deleted));
                 self.look();
             }
@@ -419,7 +441,9 @@ impl Reader<'_> {
                 self.catch_up();
                 self.compare_agents();
             }
-            ToMaster::Call { sequence, deadline_ms, call } => self.handle_call(sequence, deadline_ms, call),
+            ToMaster::Call { sequence, deadline_ms, call } => {
+                self.handle_call(sequence, deadline_ms, call)
+            }
             ToMaster::Want { bytes } => self.window.want(bytes, &self.who.send_queue),
             ToMaster::Role(role) => self.handle_role(role),
             ToMaster::AskNewest { nonce } => self.prove(nonce),
@@ -428,15 +452,18 @@ impl Reader<'_> {
                 self.enrolled = true;
                 let shared = Arc::clone(self.shared);
                 let who = Arc::clone(self.who);
-                let work = async move { redeem(&shared, &who.minion, &who.public_key, &proofs, &who.send_queue).await };
+                let work = async move {
+                    redeem(&shared, &who.minion, &who.public_key, &proofs, &who.send_queue).await
+                };
                 self.work.push(work.map(|()| Done::Called).boxed());
             }
             ToMaster::Attach(_) => self.end("a session attaches once", RETRY_AFTER_MS),
         }
     }
 
-    /// Has publishing offer the open jobs again to a minion that reports that it cannot reach the fan-out, where it may have missed
-    /// some. This happens once in a session, so that a minion cannot make publishing repeat the work at will.
+    /// Has publishing offer the open jobs again to a minion that reports that it cannot reach the
+    /// fan-out, where it may have missed some. This happens once in a session, so that a minion
+    /// cannot make publishing repeat the work at will.
     fn catch_up(&mut self) {
         if let Some(KeyStatus::Accepted { ordinal }) = self.told
             && self.agent.fanout_error.is_some()
@@ -449,10 +476,14 @@ impl Reader<'_> {
         }
     }
 
-    /// Shows this agent to the other masters, and compares it with those that they and this one have seen under its key.
+    /// Shows this agent to the other masters, and compares it with those that they and this one
+    /// have seen under its key.
     fn compare_agents(&mut self) {
         let Who { minion, public_key, send_queue, shown, .. } = self.who.as_ref();
-        if !matches!(self.told, Some(KeyStatus::Accepted { .. })) || send_queue.is_ended() || self.reporting_clone {
+        if !matches!(self.told, Some(KeyStatus::Accepted { .. }))
+            || send_queue.is_ended()
+            || self.reporting_clone
+        {
             return;
         }
         if shown.load(Ordering::Relaxed) {
@@ -461,12 +492,14 @@ impl Reader<'_> {
         let others = self.shared.presence.agents_elsewhere(minion);
         if clones::compare(&self.agent, others.iter().chain(&self.replaced), send_queue) {
             self.reporting_clone = true;
-            let report = clones::report(Arc::clone(&self.shared.replica), minion.clone(), *public_key);
+            let report =
+                clones::report(Arc::clone(&self.shared.replica), minion.clone(), *public_key);
             self.work.push(report.map(|()| Done::ReportedClone).boxed());
         }
     }
 
-    /// Has a majority of the masters say which master list is the newest, and passes it on with that master list.
+    /// Has a majority of the masters say which master list is the newest, and passes it on with
+    /// that master list.
     fn prove(&mut self, nonce: Nonce) {
         if std::mem::replace(&mut self.proving, true) {
             return;
@@ -488,7 +521,10 @@ impl Reader<'_> {
         match (self.role, role) {
             (SessionRole::Primary { .. }, SessionRole::Primary { .. }) => {}
             (SessionRole::Primary { .. }, SessionRole::Standby { .. }) => {
-                self.end("a session that a minion works through does not go back to waiting", RETRY_AFTER_MS);
+                self.end(
+                    "a session that a minion works through does not go back to waiting",
+                    RETRY_AFTER_MS,
+                );
             }
             (SessionRole::Standby { .. }, SessionRole::Standby { .. }) => {
                 self.role = role;
@@ -506,14 +542,19 @@ impl Reader<'_> {
 
     /// Lets the others know whether this session waits.
     fn note_role(&self) {
-        let standby = Standby::of(self.role, &self.who.send_queue, self.shared.io.clock.monotonic());
+        let standby =
+            Standby::of(self.role, &self.who.send_queue, self.shared.io.clock.monotonic());
         self.shared.roster.set_standby(&self.who.public_key, self.who.id, standby);
     }
 
     fn handle_call(&mut self, sequence: u64, deadline_ms: u64, call: Call) {
         let revision = self.shared.replica.revision();
         let refuse = |refusal| {
-            self.who.send_queue.push(Arc::new(ToMinion::Reply { sequence, revision, result: Err(refusal) }));
+            self.who.send_queue.push(Arc::new(ToMinion::Reply {
+                sequence,
+                revision,
+                result: Err(refusal),
+            }));
         };
         let works = self.told.filter(|_| !self.role.is_standby());
         let Some(KeyStatus::Accepted { ordinal }) = works else {
@@ -525,18 +566,25 @@ impl Reader<'_> {
             return refuse(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
         }
         let now = self.shared.io.clock.monotonic();
-        if let Err(refusal) = self.share.admit(&call, &self.who.minion, &self.shared.rejections, now) {
+        if let Err(refusal) =
+            self.share.admit(&call, &self.who.minion, &self.shared.rejections, now)
+        {
             return refuse(refusal);
         }
-        let charge = if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
+        let charge =
+            if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
         let shared = Arc::clone(self.shared);
         let who = Arc::clone(self.who);
         let timeout = Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
-        let read_ahead = matches!(call, Call::Files(FileCall::Read(_))).then(|| Arc::clone(&self.read_ahead));
+        let read_ahead =
+            matches!(call, Call::Files(FileCall::Read(_))).then(|| Arc::clone(&self.read_ahead));
         let answer = async move {
-            // A read waits until earlier parts have left. That time is the link's, and does not count against the deadline.
+            // A read waits until earlier parts have left. That time is the link's, and does not
+            // count against the deadline.
             let (permit, started) = match read_ahead {
-                Some(read_ahead) => (read_ahead.acquire_owned().await.ok(), shared.io.clock.monotonic()),
+                Some(read_ahead) => {
+                    (read_ahead.acquire_owned().await.ok(), shared.io.clock.monotonic())
+                }
                 None => (None, now),
             };
             let deadline = started + timeout;
@@ -544,7 +592,8 @@ impl Reader<'_> {
                 Ok((answer, revision)) => (Ok(answer), revision),
                 Err(refusal) => (Err(refusal), shared.replica.revision()),
             };
-            who.send_queue.push_holding(Arc::new(ToMinion::Reply { sequence, revision, result }), permit);
+            who.send_queue
+                .push_holding(Arc::new(ToMinion::Reply { sequence, revision, result }), permit);
             drop(charge);
             Done::Called
         };
@@ -554,11 +603,14 @@ impl Reader<'_> {
 
 /// Whether a minion that has sent this loses nothing if what it sends next is read later.
 fn is_patient(message: &ToMaster) -> bool {
-    matches!(message, ToMaster::Call { call: Call::Accept(_) | Call::ClaimSlot(_) | Call::Return(_), .. })
+    matches!(
+        message,
+        ToMaster::Call { call: Call::Accept(_) | Call::ClaimSlot(_) | Call::Return(_), .. }
+    )
 }
 
-/// Carries out a call before its deadline; unbatched writes of a session go one at a time. A call that times out is refused if it was
-/// still queued, and unknown otherwise.
+/// Carries out a call before its deadline; unbatched writes of a session go one at a time. A call
+/// that times out is refused if it was still queued, and unknown otherwise.
 async fn answer(
     shared: &Shared,
     who: &Who,
@@ -579,7 +631,11 @@ async fn answer(
                 Err(_) => return Err(late(&shared.rejections)),
             }
         }
-        Call::Accept(_) | Call::ClaimSlot(_) | Call::Return(_) | Call::Files(_) | Call::MineGet { .. } => None,
+        Call::Accept(_)
+        | Call::ClaimSlot(_)
+        | Call::Return(_)
+        | Call::Files(_)
+        | Call::MineGet { .. } => None,
     };
     if left().is_zero() {
         return Err(late(&shared.rejections));
@@ -610,9 +666,14 @@ pub(crate) fn last_words(key_status: KeyStatus) -> Vec<ToMinion> {
     vec![ToMinion::KeyStatus(key_status), ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]
 }
 
-/// Gives an accepted minion everything that it works with. One that waited here while it worked through the master `left`
-/// begins anew: what was decided about its key meanwhile counts.
-async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterId>) -> Result<(), CallError> {
+/// Gives an accepted minion everything that it works with. One that waited here while it worked
+/// through the master `left` begins anew: what was decided about its key meanwhile counts.
+async fn seat(
+    shared: &Shared,
+    who: &Who,
+    ordinal: Ordinal,
+    left: Option<MasterId>,
+) -> Result<(), CallError> {
     if left.is_some() {
         shared.confirm().await;
         if let Some(reason) = shared.closed() {
@@ -630,7 +691,8 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
         shared.publisher.lock().revoke(capability);
         return Ok(());
     }
-    let key_status = shared.key_status(&who.minion, &who.public_key).map_err(|error| unreadable(&error))?;
+    let key_status =
+        shared.key_status(&who.minion, &who.public_key).map_err(|error| unreadable(&error))?;
     if key_status != Some(KeyStatus::Accepted { ordinal }) {
         leave(shared, who, key_status.unwrap_or(KeyStatus::Deleted));
         return Ok(());
@@ -651,16 +713,23 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
         shared.credit.open(&who.send_queue);
     }
     who.send_queue.push(Arc::new(ToMinion::Grant(Grant { address, capability, key })));
-    // Publishing knows the open jobs. If too many are being seated at once, its sweep finds this one a moment later.
+    // Publishing knows the open jobs. If too many are being seated at once, its sweep finds this
+    // one a moment later.
     let _ = shared.seated.try_send(ordinal);
     Ok(())
 }
 
-/// Makes sure that the truth knows this incarnation of the minion. A new one is offered only jobs opened after that.
-async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Result<LogicalTime, CallError> {
+/// Makes sure that the truth knows this incarnation of the minion. A new one is offered only jobs
+/// opened after that.
+async fn settle_incarnation(
+    shared: &Shared,
+    who: &Who,
+    ordinal: Ordinal,
+) -> Result<LogicalTime, CallError> {
     let held = || shared.replica.tables().facts(&who.minion).map_err(|error| unreadable(&error));
     let before = held()?;
-    if let Some(facts) = before.as_ref().filter(|facts| facts.incarnation == who.attach.incarnation) {
+    if let Some(facts) = before.as_ref().filter(|facts| facts.incarnation == who.attach.incarnation)
+    {
         return Ok(facts.enrolled);
     }
     let incarnation = who.attach.incarnation;
@@ -682,7 +751,11 @@ async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Res
 fn tell_master_list(shared: &Shared, who: &Who) {
     let Some(held) = shared.replica.tables().master_list() else { return };
     let Ok(master_list) = held.peek() else { return };
-    if who.attach.master_list.is_none_or(|minions| minions < (master_list.generation, master_list.version)) {
+    if who
+        .attach
+        .master_list
+        .is_none_or(|minions| minions < (master_list.generation, master_list.version))
+    {
         who.send_queue.push(Arc::new(ToMinion::MasterList(held)));
     }
 }

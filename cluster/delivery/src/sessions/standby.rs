@@ -1,12 +1,13 @@
-//! Standby sessions: how much of a master's capacity they may take, and which minions fail back when. Pure.
+//! Standby sessions: how much of a master's capacity they may take, and which minions fail back
+//! when. Pure.
 //!
 //! ```text
 //!   minion ── Attach(standby of m1) ──▶ m2     pinged, nothing else: no seat, no offers, no fan-out
 //!          ── Role(primary) ──────────▶ m2     the minion works through it from now on
 //! ```
 //!
-//! **Invariants.** A standby session never displaces a primary one: it is admitted while a quarter of the places is free, and is ended
-//! first when they run short. It does not appear in presence.
+//! **Invariants.** A standby session never displaces a primary one: it is admitted while a quarter
+//! of the places is free, and is ended first when they run short. It does not appear in presence.
 
 use crate::sessions::roster::{Counts, SendQueue};
 use saltern_wire::MasterId;
@@ -32,7 +33,8 @@ const FILL_PERCENT: u64 = 75;
 /// … and go again above.
 const CROWDED_PERCENT: u64 = 90;
 
-/// How long a minion that was asked to come home is given before it is asked again: longer than it may take.
+/// How long a minion that was asked to come home is given before it is asked again: longer than it
+/// may take.
 pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(30);
 
 /// A session that waits.
@@ -71,14 +73,16 @@ pub fn excess(counts: Counts, places: u64) -> u64 {
     counts.attached.saturating_sub(most).min(counts.standby)
 }
 
-/// How long the minions of a dead master take their turns over, one after the other, and when each of them is due.
+/// How long the minions of a dead master take their turns over, one after the other, and when each
+/// of them is due.
 pub fn slot(place: usize, per_second: u64) -> Duration {
     let place = cast::saturating::<u64>(place);
     Duration::from_millis(place.saturating_mul(1000) / per_second.max(1))
 }
 
-/// The minions to fail back: those that prefer this master and have been on standby for `after`, which shows that it has been healthy
-/// for that long. Skips those `asked` lately. At most `budget`, the longest waiting first.
+/// The minions to fail back: those that prefer this master and have been on standby for `after`,
+/// which shows that it has been healthy for that long. Skips those `asked` lately. At most
+/// `budget`, the longest waiting first.
 pub fn homecoming<K: Ord + Clone>(
     standbys: &[(K, Standby)],
     asked: &BTreeMap<K, Duration>,
@@ -132,14 +136,22 @@ mod tests {
             let (send_queue, _) = SendQueue::new(CancellationToken::new());
             Standby { primary: MasterId(2), preferred, since: second * since, send_queue }
         };
-        let standbys: Vec<(u32, Standby)> =
-            vec![(1, standby(5, true)), (2, standby(0, true)), (3, standby(0, false)), (4, standby(90, true))];
+        let standbys: Vec<(u32, Standby)> = vec![
+            (1, standby(5, true)),
+            (2, standby(0, true)),
+            (3, standby(0, false)),
+            (4, standby(90, true)),
+        ];
         let mut asked = BTreeMap::new();
         let home = |asked: &BTreeMap<u32, Duration>, budget, now: u32| {
             homecoming(&standbys, asked, second * 120, budget, second * now)
         };
         assert_eq!(home(&asked, 9, 119), [0; 0]);
-        assert_eq!(home(&asked, 9, 130), [2, 1], "the one that waited longest first; one does not want to");
+        assert_eq!(
+            home(&asked, 9, 130),
+            [2, 1],
+            "the one that waited longest first; one does not want to"
+        );
         assert_eq!(home(&asked, 1, 130), [2], "no more than may go at once");
         asked.insert(2, second * 130);
         assert_eq!(home(&asked, 9, 131), [1], "asked a moment ago");

@@ -1,7 +1,9 @@
-//! What a minion asks for its state runs: its own part of a plan, and a job of its `startup_states`.
+//! What a minion asks for its state runs: its own part of a plan, and a job of its
+//! `startup_states`.
 //!
-//! **Invariants.** A minion gets a job for itself only, of the committed tree only. It has one at a time and few a minute, so a
-//! hostile one fills neither the places for open jobs nor the audit log.
+//! **Invariants.** A minion gets a job for itself only, of the committed tree only. It has one at a
+//! time and few a minute, so a hostile one fills neither the places for open jobs nor the audit
+//! log.
 
 use super::calls::Caller;
 use super::{RETRY_AFTER_MS, Sessions, Shared};
@@ -13,7 +15,7 @@ use saltern_wire::api::Submit;
 use saltern_wire::plan::{HASH_KEY, PlanId, Startup};
 use saltern_wire::session::{Answer, CallError};
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{Map, Ordinal, RequestId, LogIndex};
+use saltern_wire::{LogIndex, Map, Ordinal, RequestId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -34,7 +36,8 @@ const NAMES_BYTES_MAX: usize = 4096;
 /// The least time between two such jobs of one minion at one master.
 const STARTUP_PAUSE: Duration = Duration::from_secs(30);
 
-/// How long the minion may take to accept it, in milliseconds: after a power cut, all of them start at once.
+/// How long the minion may take to accept it, in milliseconds: after a power cut, all of them start
+/// at once.
 const STARTUP_TTL_MS: u64 = 3_600_000;
 
 /// Opens the jobs of `startup_states`.
@@ -53,7 +56,11 @@ impl Sessions {
 }
 
 /// The hashes that the caller answered to a plan in time.
-pub(super) async fn plan(shared: &Shared, caller: &Caller<'_>, id: PlanId) -> Result<(Answer, LogIndex), CallError> {
+pub(super) async fn plan(
+    shared: &Shared,
+    caller: &Caller<'_>,
+    id: PlanId,
+) -> Result<(Answer, LogIndex), CallError> {
     let read = || hashes(shared.replica.tables(), id, caller.ordinal);
     let mut hashes = read()?;
     if hashes.is_none() {
@@ -63,18 +70,24 @@ pub(super) async fn plan(shared: &Shared, caller: &Caller<'_>, id: PlanId) -> Re
         hashes = read()?;
     }
     let reason = match hashes {
-        Some(hashes) if hashes.len() <= HASHES_MAX => return Ok((Answer::Plan(hashes), shared.replica.revision())),
-        Some(_) => format!("the plan has more than {HASHES_MAX} states for this minion; plan fewer SLS at a time"),
-        None => {
-            "the plan has no states for this minion, which was away or failed, or the plan has expired; make a new plan"
-                .into()
+        Some(hashes) if hashes.len() <= HASHES_MAX => {
+            return Ok((Answer::Plan(hashes), shared.replica.revision()));
         }
+        Some(_) => format!(
+            "the plan has more than {HASHES_MAX} states for this minion; plan fewer SLS at a time"
+        ),
+        None => "the plan has no states for this minion, which was away or failed, \
+                 or the plan has expired; make a new plan"
+            .into(),
     };
     Err(CallError::Invalid(reason))
 }
 
 fn hashes(state: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<String>>, CallError> {
-    let Some(record) = state.return_of(&id.jid, ordinal).map_err(|error| unreadable(&error))? else { return Ok(None) };
+    let Some(record) = state.return_of(&id.jid, ordinal).map_err(|error| unreadable(&error))?
+    else {
+        return Ok(None);
+    };
     if let Some(within) = id.within {
         let opened = state.opened(&id.jid).map_err(|error| unreadable(&error))?;
         if opened.is_none_or(|opened| record.recorded.since(opened) > within) {
@@ -82,7 +95,10 @@ fn hashes(state: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<Str
         }
     }
     let Some(states) = record.outcome.value.as_object() else { return Ok(None) };
-    Ok(states.values().map(|entry| entry[HASH_KEY].as_str()?.get(..HASH_BYTES).map(str::to_owned)).collect())
+    Ok(states
+        .values()
+        .map(|entry| entry[HASH_KEY].as_str()?.get(..HASH_BYTES).map(str::to_owned))
+        .collect())
 }
 
 /// Opens the job for the agent of the number `agent`, unless that has one.
@@ -94,7 +110,8 @@ pub(super) async fn startup(
 ) -> Result<(Answer, LogIndex), CallError> {
     let state = shared.replica.tables();
     let submit = submission(caller, startup)?;
-    let jobs = shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
+    let jobs =
+        shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
     let Some(request) = unused_request(state, caller, agent)? else {
         return Ok((Answer::Done, shared.replica.revision()));
     };
@@ -106,8 +123,12 @@ pub(super) async fn startup(
         .open_jobs_for(caller.ordinal)
         .into_iter()
         .filter_map(|owed| state.signed_job(&owed.jid).ok()??.peek().ok());
-    if owed.any(|job| job.user == USER) || !shared.startups.admit(caller.ordinal, shared.io.clock.monotonic()) {
-        return Err(CallError::Invalid("those of an earlier start still run, or have just run".into()));
+    if owed.any(|job| job.user == USER)
+        || !shared.startups.admit(caller.ordinal, shared.io.clock.monotonic())
+    {
+        return Err(CallError::Invalid(
+            "those of an earlier start still run, or have just run".into(),
+        ));
     }
     match jobs.submit(submit, USER, request).await {
         Ok((_, revision)) => Ok((Answer::Done, revision)),
@@ -115,9 +136,13 @@ pub(super) async fn startup(
     }
 }
 
-/// The request id that every master derives for this agent; `None` if it has opened the job. The truth repeats a refusal under its
-/// id, so the next attempt takes the next one.
-fn unused_request(state: &Tables, caller: &Caller<'_>, agent: u64) -> Result<Option<RequestId>, CallError> {
+/// The request id that every master derives for this agent; `None` if it has opened the job. The
+/// truth repeats a refusal under its id, so the next attempt takes the next one.
+fn unused_request(
+    state: &Tables,
+    caller: &Caller<'_>,
+    agent: u64,
+) -> Result<Option<RequestId>, CallError> {
     let mut name = blake3::hash(format!("{USER} {} {agent}", caller.minion).as_bytes());
     loop {
         let request = RequestId::from_bytes(std::array::from_fn(|at| name.as_bytes()[at]));

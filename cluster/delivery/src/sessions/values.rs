@@ -1,17 +1,19 @@
 //! Bounds the memory that decoded grains and mine values take while their calls wait.
 //!
-//! One byte of a message can become a value of 72 bytes, and a session may have dozens of calls in flight. So the length of a message
-//! does not bound what a minion can make a master hold.
+//! One byte of a message can become a value of 72 bytes, and a session may have dozens of calls in
+//! flight. So the length of a message does not bound what a minion can make a master hold.
 
 use super::RETRY_AFTER_MS;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_wire::session::{Call, CallError};
 use saltern_wire::{Ordinal, Value};
 
-/// Memory for the large calls of all minions, in bytes. One minion gets half, which holds the largest call that an agent makes.
+/// Memory for the large calls of all minions, in bytes. One minion gets half, which holds the
+/// largest call that an agent makes.
 const TOTAL_BYTES: usize = 64 << 20;
 
-/// Calls whose values take less are not counted, so that a fleet can report ordinary grains all at once.
+/// Calls whose values take less are not counted, so that a fleet can report ordinary grains all at
+/// once.
 const SMALL_BYTES: usize = 512 << 10;
 
 /// The memory that large calls share.
@@ -22,8 +24,13 @@ impl ValueMemory {
         Self(FairBudget::new(TOTAL_BYTES))
     }
 
-    /// Reserves memory for the values in `call`, if they are large. Refuses the call as busy if `minion` has no room left.
-    pub(super) fn reserve(&self, minion: Ordinal, call: &Call) -> Result<Option<Reservation<Ordinal>>, CallError> {
+    /// Reserves memory for the values in `call`, if they are large. Refuses the call as busy if
+    /// `minion` has no room left.
+    pub(super) fn reserve(
+        &self,
+        minion: Ordinal,
+        call: &Call,
+    ) -> Result<Option<Reservation<Ordinal>>, CallError> {
         let count: usize = if let Call::Facts(grains) = call {
             grains.values().map(|value| 1 + count_values(value)).sum()
         } else if let Call::MineReport(reports) = call {
@@ -36,11 +43,15 @@ impl ValueMemory {
         if bytes < SMALL_BYTES {
             return Ok(None);
         }
-        self.0.take(minion, bytes).map(Some).ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })
+        self.0
+            .take(minion, bytes)
+            .map(Some)
+            .ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })
     }
 }
 
-/// Counts `value` and everything in it, including the keys of maps. The decoder has bounded the depth.
+/// Counts `value` and everything in it, including the keys of maps. The decoder has bounded the
+/// depth.
 fn count_values(value: &Value) -> usize {
     match value {
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 1,
@@ -64,7 +75,8 @@ mod tests {
         let memory = ValueMemory::new();
         let largest = grains(FACTS_BYTES_MAX / 2);
 
-        let held: Vec<_> = (0..64).map_while(|_| memory.reserve(Ordinal(1), &largest).ok()).collect();
+        let held: Vec<_> =
+            (0..64).map_while(|_| memory.reserve(Ordinal(1), &largest).ok()).collect();
         assert!((2..8).contains(&held.len()), "{}", held.len());
         assert!(memory.reserve(Ordinal(1), &grains(1000)).is_ok());
         assert!(memory.reserve(Ordinal(2), &largest).is_ok());

@@ -9,8 +9,9 @@ use saltern_wire::io::TransportError;
 use saltern_wire::session::{Answer, ToMinion};
 use std::time::Duration;
 
-/// How long a message may make no progress. The transport's queue is full for that long when the minion does not read.
-/// The kernel takes up to 96 KiB at a time, which is this long at about 50 kbit/s.
+/// How long a message may make no progress. The transport's queue is full for that long when the
+/// minion does not read. The kernel takes up to 96 KiB at a time, which is this long at about 50
+/// kbit/s.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the message that is being sent may still take once its session has been ended.
@@ -27,7 +28,12 @@ pub(super) async fn dismiss(mut served: ServedSession, reason: String) {
 }
 
 /// Sends what is queued, then the last words.
-pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: QueueReceiver, send_queue: &SendQueue) {
+pub(super) async fn write(
+    shared: &Shared,
+    mut sender: ServedSender,
+    mut drain: QueueReceiver,
+    send_queue: &SendQueue,
+) {
     loop {
         let outbound = tokio::select! {
             biased;
@@ -50,7 +56,12 @@ pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: 
                 }
             }
             Err(SessionError::Large { len, max, .. }) => {
-                tracing::error!(peer = sender.peer(), len, max, "a message is too long for a session and was not sent");
+                tracing::error!(
+                    peer = sender.peer(),
+                    len,
+                    max,
+                    "a message is too long for a session and was not sent"
+                );
             }
             Err(error) => {
                 if matches!(error, SessionError::Transport(TransportError::TimedOut { .. })) {
@@ -61,7 +72,10 @@ pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: 
             }
         }
     }
-    let stopping = [ToMinion::Bye { reason: "this master ends the session".into(), retry_after_ms: RETRY_AFTER_MS }];
+    let stopping = [ToMinion::Bye {
+        reason: "this master ends the session".into(),
+        retry_after_ms: RETRY_AFTER_MS,
+    }];
     let last = match send_queue.last_words() {
         [] => &stopping,
         chosen => chosen,
@@ -74,7 +88,8 @@ pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: 
     }
 }
 
-/// Completes when the session has been ended and the message that is being sent has had its time to leave.
+/// Completes when the session has been ended and the message that is being sent has had its time to
+/// leave.
 async fn overdue(send_queue: &SendQueue) {
     send_queue.ended().await;
     tokio::time::sleep(FINISH_WITHIN).await;

@@ -1,18 +1,20 @@
 //! The job that ends another one on the minions that may run it.
 //!
-//! **Invariant.** It goes to these minions by their numbers, never by their names: thousands of names do not fit a job, and a
-//! wide job is the one that an operator most needs to stop. The target shown is that of the job being killed.
+//! **Invariant.** It goes to these minions by their numbers, never by their names: thousands of
+//! names do not fit a job, and a wide job is the one that an operator most needs to stop. The
+//! target shown is that of the job being killed.
 
 use super::{Asker, Jobs};
 use roaring::RoaringBitmap;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode, Submit, Submitted};
 use saltern_wire::function::KILL_JOB;
-use saltern_wire::{JobId, Map, RequestId, LogIndex, Value};
+use saltern_wire::{JobId, LogIndex, Map, RequestId, Value};
 use std::time::Duration;
 
 impl Jobs {
-    /// Has the minions in `running` end the job `jid`, on behalf of `actor`, who waits for `within` and no longer.
+    /// Has the minions in `running` end the job `jid`, on behalf of `actor`, who waits for `within`
+    /// and no longer.
     pub async fn kill(
         &self,
         jid: JobId,
@@ -22,9 +24,13 @@ impl Jobs {
         within: Duration,
     ) -> Result<(Submitted, LogIndex), ApiError> {
         let held = self.replica.tables().job(&jid);
-        let held = held.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
+        let held =
+            held.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
         let Some(held) = held else {
-            return Err(ApiError::new(ApiErrorCode::NotFound, format!("the record of the job {jid} has been purged")));
+            return Err(ApiError::new(
+                ApiErrorCode::NotFound,
+                format!("the record of the job {jid} has been purged"),
+            ));
         };
         let submit = Submit {
             target: held.job.target,
@@ -45,8 +51,8 @@ impl Jobs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
     use saltern_consensus::handle::PROPOSE_TIMEOUT;
+    use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
     use saltern_wire::MinionId;
     use saltern_wire::access::Role;
     use saltern_wire::crypto::Identity;
@@ -60,7 +66,9 @@ mod tests {
         // Longer together than the longest target and the longest job.
         let mut running = RoaringBitmap::new();
         for number in 0..6_000_u32 {
-            let minion = MinionId::new(format!("{number:06}.a-name-as-data-centres-give-them.test")).expect("an id");
+            let minion =
+                MinionId::new(format!("{number:06}.a-name-as-data-centres-give-them.test"))
+                    .expect("an id");
             let mut seed = [0; 32];
             seed[..4].copy_from_slice(&number.to_be_bytes());
             running.insert(consensus.enrol(&minion, &Identity::from_seed(seed)).0);
@@ -75,14 +83,16 @@ mod tests {
             subset: None,
             raw_arguments: Vec::new(),
         };
-        let opened = jobs.submit(wide, "root", RequestId::from_bytes([1; 16])).await.expect("a good job").0;
+        let opened =
+            jobs.submit(wide, "root", RequestId::from_bytes([1; 16])).await.expect("a good job").0;
         assert_eq!(opened.targeted.len(), 6_000);
         running.remove_range(..5);
         let actor = Actor { name: "root".into(), role: Role::Admin, token: None };
         let request = RequestId::from_bytes([2; 16]);
         let killed = jobs.kill(opened.jid, running.clone(), actor, request, PROPOSE_TIMEOUT).await;
         let killed = killed.expect("however many there are").0;
-        let asked = consensus.replica().tables().job(&killed.jid).expect("readable").expect("open").job;
+        let asked =
+            consensus.replica().tables().job(&killed.jid).expect("readable").expect("open").job;
         assert_eq!(
             (asked.function.as_str(), asked.targets),
             (KILL_JOB, running),

@@ -1,8 +1,9 @@
 //! Applied entries and presence as events, in Salt's tags and with Salt's field names.
 //!
-//! An event's revision is the index of the entry that caused it, the same at every master. Presence never enters the log: its
-//! events have revision zero and are what this master noticed, where they happen to fall among the others. So have its notices of
-//! clients and minions that ask too much of it.
+//! An event's revision is the index of the entry that caused it, the same at every master. Presence
+//! never enters the log: its events have revision zero and are what this master noticed, where they
+//! happen to fall among the others. So have its notices of clients and minions that ask too much of
+//! it.
 
 use crate::presence::{Change, Presence};
 use crate::watch::presence::of_change;
@@ -14,14 +15,14 @@ use saltern_consensus::admission::rejections::{Notice, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
 use saltern_store::{AppliedEntry, Tables};
+use saltern_wire::batch::EndReason;
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::Event;
 use saltern_wire::job::{Job, OutcomeKind, ReturnRecord};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::{MasterList, MasterRecord};
-use saltern_wire::batch::EndReason;
-use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, LogIndex, Value};
+use saltern_wire::{JobId, LogIndex, LogicalTime, MasterId, MinionId, Ordinal, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -44,7 +45,8 @@ impl Newest {
         let newest = Self { ring: Arc::new(Mutex::new(Ring::new(0))), pushed: Arc::default() };
         let kept = newest.clone();
         replica.observe(Box::new(move |entries| kept.push(entries)));
-        // Under the lock: no entry behind this revision has been pushed yet, and none will be missed.
+        // Under the lock: no entry behind this revision has been pushed yet, and none will be
+        // missed.
         let mut ring = newest.ring.lock();
         ring.reset(replica.revision().0);
         drop(ring);
@@ -72,8 +74,9 @@ struct Source {
     queue: VecDeque<Event>,
 }
 
-/// Everything that happens behind `from`, or from now on. Where events of the log have gone that the watcher has not seen, it
-/// is told so by an event `salt/gap`; where it fell behind with what is in no log, by `salt/lag`.
+/// Everything that happens behind `from`, or from now on. Where events of the log have gone that
+/// the watcher has not seen, it is told so by an event `salt/gap`; where it fell behind with what
+/// is in no log, by `salt/lag`.
 pub fn events(
     replica: Arc<dyn Replica>,
     newest: Newest,
@@ -86,8 +89,19 @@ pub fn events(
     let notices = rejections.subscribe();
     let quarantined = replica.quarantined();
     let cursor = from.unwrap_or_else(|| Cursor::behind(newest.ring.lock().newest()));
-    let source = Source { replica, newest, cursor, pushed, changes, notices, quarantined, queue: VecDeque::new() };
-    futures::stream::unfold(source, |mut source| async move { source.next().await.map(|event| (event, source)) })
+    let source = Source {
+        replica,
+        newest,
+        cursor,
+        pushed,
+        changes,
+        notices,
+        quarantined,
+        queue: VecDeque::new(),
+    };
+    futures::stream::unfold(source, |mut source| async move {
+        source.next().await.map(|event| (event, source))
+    })
 }
 
 impl Source {
@@ -129,8 +143,11 @@ impl Source {
             Ok(page) => {
                 for entry in page {
                     let seen = self.cursor;
-                    let unseen = |event: &Event| Cursor { revision: entry.index, position: event.position } > seen;
-                    self.queue.extend(of_entry(&entry, self.replica.tables()).into_iter().filter(unseen));
+                    let unseen = |event: &Event| {
+                        Cursor { revision: entry.index, position: event.position } > seen
+                    };
+                    self.queue
+                        .extend(of_entry(&entry, self.replica.tables()).into_iter().filter(unseen));
                     self.cursor = Cursor::behind(entry.index);
                 }
                 true
@@ -146,7 +163,8 @@ impl Source {
 
 /// The id under which an event is sent: its place in the log. None for what is in no log.
 pub fn id_of(event: &Event) -> Option<Cursor> {
-    (event.revision.0 > 0).then_some(Cursor { revision: event.revision.0, position: event.position })
+    (event.revision.0 > 0)
+        .then_some(Cursor { revision: event.revision.0, position: event.position })
 }
 
 /// Events that the watcher has not seen are no longer held here. Its own id is where it may go on.
@@ -162,8 +180,11 @@ fn gap(after: Cursor, floor: u64, time: LogicalTime) -> Event {
     Event { tag: "salt/gap".into(), revision: LogIndex(revision), position, time, data }
 }
 
-/// The next master that says that it takes part no more. One that was missed stands in the cluster's status.
-async fn next_quarantined(told: &mut Option<broadcast::Receiver<(MasterId, String)>>) -> (MasterId, String) {
+/// The next master that says that it takes part no more. One that was missed stands in the
+/// cluster's status.
+async fn next_quarantined(
+    told: &mut Option<broadcast::Receiver<(MasterId, String)>>,
+) -> (MasterId, String) {
     loop {
         match told {
             None => return std::future::pending().await,
@@ -177,23 +198,42 @@ async fn next_quarantined(told: &mut Option<broadcast::Receiver<(MasterId, Strin
 }
 
 /// The event of a master that quarantined itself, as this master was told.
-fn of_quarantined(master: MasterId, cause: &str, state: &Tables, time: LogicalTime) -> Option<Event> {
+fn of_quarantined(
+    master: MasterId,
+    cause: &str,
+    state: &Tables,
+    time: LogicalTime,
+) -> Option<Event> {
     let master_list = state.master_list()?.peek().ok()?;
     let name = &master_list.master(master)?.name;
     let data = json!({ "id": master, "name": name, "quarantined": cause, "_stamp": time });
-    Some(Event { tag: format!("salt/master/{name}"), revision: LogIndex(0), position: 0, time, data })
+    Some(Event {
+        tag: format!("salt/master/{name}"),
+        revision: LogIndex(0),
+        position: 0,
+        time,
+        data,
+    })
 }
 
 fn lag(missed: u64, time: LogicalTime) -> Event {
-    Event { tag: "salt/lag".into(), revision: LogIndex(0), position: 0, time, data: json!({ "missed": missed }) }
+    Event {
+        tag: "salt/lag".into(),
+        revision: LogIndex(0),
+        position: 0,
+        time,
+        data: json!({ "missed": missed }),
+    }
 }
 
-/// The event of something that this master noticed about a client or minion that asks too much, or about itself.
+/// The event of something that this master noticed about a client or minion that asks too much, or
+/// about itself.
 fn of_notice(notice: Notice, time: LogicalTime) -> Event {
     Event { tag: notice.tag, revision: LogIndex(0), position: 0, time, data: notice.data }
 }
 
-/// The events of one applied entry. `state` gives what an effect only names: functions, operators, ids.
+/// The events of one applied entry. `state` gives what an effect only names: functions, operators,
+/// ids.
 pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
     let mut events = Vec::new();
     let mut event = |tag: String, mut data: Value| {
@@ -219,9 +259,14 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
                 let job = jobs.entry(record.jid).or_insert_with(|| job_of(record.jid, state));
                 event(tag, return_data(record, job.as_ref()));
             }
-            Effect::Facts { minion } => event(format!("salt/minion/{minion}/refresh"), json!({ "id": minion })),
+            Effect::Facts { minion } => {
+                event(format!("salt/minion/{minion}/refresh"), json!({ "id": minion }))
+            }
             Effect::Mine { minion, functions } => {
-                event(format!("salt/mine/{minion}"), json!({ "id": minion, "functions": functions }));
+                event(
+                    format!("salt/mine/{minion}"),
+                    json!({ "id": minion, "functions": functions }),
+                );
             }
             Effect::MasterList { master_list } => {
                 for (tag, data) in master_list_data(master_list) {
@@ -232,7 +277,9 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
                 let data = json!({ "tree": tree, "saltenv": environment, "commit": commit });
                 event(format!("salt/fileserver/{tree}/update"), data);
             }
-            Effect::Settings { settings } => event("salt/config".into(), json!({ "settings": settings })),
+            Effect::Settings { settings } => {
+                event("salt/config".into(), json!({ "settings": settings }))
+            }
             Effect::Released { jid, ordinals } => {
                 event(format!("salt/job/{jid}/batch"), batch_data(*jid, ordinals, state));
             }
@@ -272,7 +319,8 @@ fn key_data(record: &KeyRecord, deleted: bool) -> Value {
 }
 
 fn new_data(job: &Job, state: &Tables) -> Value {
-    let mut minions: Vec<MinionId> = job.targets.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
+    let mut minions: Vec<MinionId> =
+        job.targets.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
     minions.sort();
     let mut data = json!({
         "jid": job.jid,
@@ -324,7 +372,8 @@ fn return_data(record: &ReturnRecord, job: Option<&Job>) -> Value {
 
 /// Whose turn has come, and how far the job is now.
 fn batch_data(jid: JobId, ordinals: &RoaringBitmap, state: &Tables) -> Value {
-    let mut minions: Vec<MinionId> = ordinals.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
+    let mut minions: Vec<MinionId> =
+        ordinals.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
     minions.sort();
     let stands = state.batch_of(&jid);
     json!({
@@ -361,12 +410,21 @@ mod tests {
         let mut subscriber = consensus.subscribe();
         let submit = |number| {
             let minion = MinionId::new(format!("web-{number}")).expect("an id");
-            consensus.apply(Command::Key(KeyCommand::Submit { minion, public_key, source: None }), None).revision.0
+            consensus
+                .apply(Command::Key(KeyCommand::Submit { minion, public_key, source: None }), None)
+                .revision
+                .0
         };
         let applied: Vec<_> = (0..1100).map(submit).collect();
-        assert!(matches!(subscriber.recv().await, Err(RecvError::Lagged(_))), "the burst was too short");
+        assert!(
+            matches!(subscriber.recv().await, Err(RecvError::Lagged(_))),
+            "the burst was too short"
+        );
         let held = |behind| newest.ring.lock().after(Cursor::behind(behind), usize::MAX);
-        assert_eq!(held(before).expect("no gap").iter().map(|entry| entry.index).collect::<Vec<_>>(), applied);
+        assert_eq!(
+            held(before).expect("no gap").iter().map(|entry| entry.index).collect::<Vec<_>>(),
+            applied
+        );
         assert_eq!(held(before - 1).err(), Some(Gap { floor: before }), "it began with the master");
     }
 }

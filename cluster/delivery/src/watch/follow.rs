@@ -1,7 +1,9 @@
-//! A running job as a stream: what is recorded, then what is applied from now on, `Done` at the end.
+//! A running job as a stream: what is recorded, then what is applied from now on, `Done` at the
+//! end.
 //!
-//! **Invariants.** The subscription begins before the tables are read, so nothing falls between them; what comes twice for
-//! that reason is told once. A minion's return is told once; that it is missing at most once, and never after its return.
+//! **Invariants.** The subscription begins before the tables are read, so nothing falls between
+//! them; what comes twice for that reason is told once. A minion's return is told once; that it is
+//! missing at most once, and never after its return.
 
 use crate::presence::Presence;
 use crate::watch::view::{master_list_of, missing, return_view};
@@ -12,7 +14,7 @@ use saltern_store::{AppliedEntry, StoreError};
 use saltern_wire::api::JobEvent;
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::master::MasterList;
-use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, LogIndex};
+use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId, Ordinal};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,8 +28,8 @@ enum Sent {
     Returned,
 }
 
-/// What is to be told next. Of a return that is recorded only its number is kept: a job's returns together may be longer than
-/// memory, and a watcher reads as slowly as it likes.
+/// What is to be told next. Of a return that is recorded only its number is kept: a job's returns
+/// together may be longer than memory, and a watcher reads as slowly as it likes.
 enum Telling {
     Event(JobEvent),
     Recorded(Ordinal),
@@ -68,7 +70,9 @@ pub fn follow(
     if !follower.replay()? {
         return Ok(None);
     }
-    let next = |mut follower: Follower| async move { follower.next().await.map(|event| (event, follower)) };
+    let next = |mut follower: Follower| async move {
+        follower.next().await.map(|event| (event, follower))
+    };
     Ok(Some(futures::stream::unfold(follower, next)))
 }
 
@@ -77,18 +81,20 @@ impl Follower {
         loop {
             match self.queue.pop_front() {
                 Some(Telling::Event(event)) => return Some(event),
-                Some(Telling::Recorded(ordinal)) => match self.replica.tables().return_of(&self.jid, ordinal) {
-                    Ok(Some(record)) => {
-                        let view = return_view(&record, self.master_list.as_ref());
-                        return Some(JobEvent::Return { minion: record.minion, view });
+                Some(Telling::Recorded(ordinal)) => {
+                    match self.replica.tables().return_of(&self.jid, ordinal) {
+                        Ok(Some(record)) => {
+                            let view = return_view(&record, self.master_list.as_ref());
+                            return Some(JobEvent::Return { minion: record.minion, view });
+                        }
+                        // Purged meanwhile, with its job.
+                        Ok(None) => continue,
+                        Err(error) => {
+                            tracing::error!(jid = %self.jid, %error, "a return cannot be read");
+                            return None;
+                        }
                     }
-                    // Purged meanwhile, with its job.
-                    Ok(None) => continue,
-                    Err(error) => {
-                        tracing::error!(jid = %self.jid, %error, "a return cannot be read");
-                        return None;
-                    }
-                },
+                }
                 None => {}
             }
             if self.done {
@@ -122,7 +128,8 @@ impl Follower {
         self.master_list = master_list_of(&state);
         let standing = state.progress(&self.jid)?;
         for (ordinal, minion, progress) in standing {
-            let recorded = matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
+            let recorded =
+                matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
             if recorded && self.told.insert(ordinal, Sent::Returned) != Some(Sent::Returned) {
                 self.queue.push_back(Telling::Recorded(ordinal));
             }
@@ -147,7 +154,11 @@ impl Follower {
                 Effect::Settled { jid, ordinal, progress } if *jid == self.jid => {
                     self.handle_settled(*ordinal, *progress);
                 }
-                Effect::Released { jid, .. } | Effect::JobStands { jid, .. } if *jid == self.jid => self.handle_batch(),
+                Effect::Released { jid, .. } | Effect::JobStands { jid, .. }
+                    if *jid == self.jid =>
+                {
+                    self.handle_batch()
+                }
                 Effect::JobDone { jid } if *jid == self.jid => self.finish(entry.revision),
                 Effect::Returned { .. }
                 | Effect::Settled { .. }
@@ -170,7 +181,10 @@ impl Follower {
     fn handle_return(&mut self, record: &ReturnRecord) {
         if self.told.insert(record.ordinal, Sent::Returned) != Some(Sent::Returned) {
             let view = return_view(record, self.master_list.as_ref());
-            self.queue.push_back(Telling::Event(JobEvent::Return { minion: record.minion.clone(), view }));
+            self.queue.push_back(Telling::Event(JobEvent::Return {
+                minion: record.minion.clone(),
+                view,
+            }));
         }
     }
 
@@ -189,13 +203,20 @@ impl Follower {
         let Some(minion) = self.names.get(&ordinal) else { return };
         if let Entry::Vacant(untold) = self.told.entry(ordinal) {
             untold.insert(Sent::Missing);
-            let missing =
-                missing(self.replica.tables(), &self.presence, minion.clone(), progress, self.jid, self.opened);
+            let missing = missing(
+                self.replica.tables(),
+                &self.presence,
+                minion.clone(),
+                progress,
+                self.jid,
+                self.opened,
+            );
             self.queue.push_back(Telling::Event(JobEvent::Missing(missing)));
         }
     }
 
-    /// Says how far a batch job is. What waits to be told of that already is told newer: a reader that is slow hears the last.
+    /// Says how far a batch job is. What waits to be told of that already is told newer: a reader
+    /// that is slow hears the last.
     fn handle_batch(&mut self) {
         let Some(batch) = self.replica.tables().batch_of(&self.jid) else { return };
         if let Some(Telling::Event(JobEvent::Batch(last))) = self.queue.back_mut() {

@@ -1,16 +1,18 @@
-//! One minion's part of a job, step by step: decisions and their times come from the truth, the minion's location from presence.
+//! One minion's part of a job, step by step: decisions and their times come from the truth, the
+//! minion's location from presence.
 //!
-//! Pure: [`Known`] goes in, a [`JobHistory`] comes out. The truth keeps one row a minion, where it stands and since when, so the
-//! time of an acceptance is gone once the result is there; the history then says how long the function ran instead.
+//! Pure: [`Known`] goes in, a [`JobHistory`] comes out. The truth keeps one row a minion, where it
+//! stands and since when, so the time of an acceptance is gone once the result is there; the
+//! history then says how long the function ran instead.
 
 use crate::presence::Whereabouts;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::{JobHistory, Presence as Presentness, HistoryStepKind, HistoryStep};
+use saltern_wire::api::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
+use saltern_wire::batch::TURN_CLOSES_MS;
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::MasterList;
-use saltern_wire::batch::TURN_CLOSES_MS;
-use saltern_wire::{JobId, LogicalTime, MinionId, LogIndex};
+use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId};
 
 /// What is known of one minion's part.
 #[derive(Debug, Clone, PartialEq)]
@@ -31,7 +33,8 @@ pub struct Known {
     pub revision: LogIndex,
     /// For how many minions it is.
     pub targeted: u64,
-    /// How long it may be accepted, in milliseconds. In a batch this counts from the beginning of the minion's turn.
+    /// How long it may be accepted, in milliseconds. In a batch this counts from the beginning of
+    /// the minion's turn.
     pub ttl_ms: u64,
     /// Whether it goes to so many minions at a time.
     pub batched: bool,
@@ -53,7 +56,8 @@ pub struct Known {
     pub offer_again_ms: u64,
 }
 
-/// What this master's tables and presence know; `None` if the job is not here or not for the minion.
+/// What this master's tables and presence know; `None` if the job is not here or not for the
+/// minion.
 pub fn known(
     state: &Tables,
     whereabouts: Whereabouts,
@@ -62,7 +66,9 @@ pub fn known(
     minion: &MinionId,
 ) -> Result<Option<Known>, StoreError> {
     let Some(ordinal) = state.ordinal_of(minion) else { return Ok(None) };
-    let (Some(job), Some(progress)) = (state.job(&jid)?, state.progress_of(&jid, ordinal)?) else { return Ok(None) };
+    let (Some(job), Some(progress)) = (state.job(&jid)?, state.progress_of(&jid, ordinal)?) else {
+        return Ok(None);
+    };
     let name = |id| super::view::master_name(id, master_list);
     let answer = state.return_of(&jid, ordinal)?.map(|record| {
         let via = name(record.via);
@@ -77,7 +83,9 @@ pub fn known(
         opened: job.opened,
         revision: job.revision,
         targeted: job.expected.len(),
-        ttl_ms: job.batch.map_or(job.job.ttl_ms, |batch| batch.policy.slot_timeout_ms.saturating_sub(TURN_CLOSES_MS)),
+        ttl_ms: job.batch.map_or(job.job.ttl_ms, |batch| {
+            batch.policy.slot_timeout_ms.saturating_sub(TURN_CLOSES_MS)
+        }),
         batched: job.batch.is_some(),
         progress,
         enrolled: state.facts(minion)?.map(|facts| facts.enrolled),
@@ -98,14 +106,23 @@ pub fn history(known: &Known) -> JobHistory {
     steps.extend(middle(known));
     if known.conflicts > 0 {
         let text = format!(
-            "{} pieces of another answer came later and are kept beside the recorded one: the first answer counts",
+            "{} pieces of another answer came later and are kept beside the recorded one: \
+             the first answer counts",
             known.conflicts
         );
         steps.push(HistoryStep { at: None, step: HistoryStepKind::Conflict, text });
     }
     let cloned = known.cloned.filter(|_| known.answer.is_none());
-    steps.extend(cloned.map(|since| step(Some(since), HistoryStepKind::Presence, format!("{minion} is {CLONED}"))));
-    steps.extend(known.whereabouts.trouble.iter().map(|trouble| step(None, HistoryStepKind::Presence, trouble)));
+    steps.extend(cloned.map(|since| {
+        step(Some(since), HistoryStepKind::Presence, format!("{minion} is {CLONED}"))
+    }));
+    steps.extend(
+        known
+            .whereabouts
+            .trouble
+            .iter()
+            .map(|trouble| step(None, HistoryStepKind::Presence, trouble)),
+    );
     let remedy = cloned.map(|_| remedy_for_clone(minion)).or_else(|| remedy(known));
     JobHistory { jid: *jid, minion: minion.clone(), state: *state, steps, remedy }
 }
@@ -116,9 +133,12 @@ fn step(at: Option<LogicalTime>, step: HistoryStepKind, text: impl Into<String>)
 
 fn opened(known: &Known) -> HistoryStep {
     let Known { user, by, function, targeted, revision, .. } = known;
-    let minions = if *targeted == 1 { "1 minion".to_owned() } else { format!("{targeted} minions") };
-    let text =
-        format!("{user} asked {by} to run {function} on {minions}; a majority had it on disk at revision {revision}");
+    let minions =
+        if *targeted == 1 { "1 minion".to_owned() } else { format!("{targeted} minions") };
+    let text = format!(
+        "{user} asked {by} to run {function} on {minions}; \
+         a majority had it on disk at revision {revision}"
+    );
     step(Some(known.opened), HistoryStepKind::Opened, text)
 }
 
@@ -127,11 +147,19 @@ fn turn(known: &Known) -> Option<HistoryStep> {
         return None;
     }
     match known.progress {
-        (Progress::Held, _) => {
-            Some(step(None, HistoryStepKind::Slot, "the job runs in batches of minions, and its turn has not come"))
+        (Progress::Held, _) => Some(step(
+            None,
+            HistoryStepKind::Slot,
+            "the job runs in batches of minions, and its turn has not come",
+        )),
+        (Progress::Waiting, since) => {
+            Some(step(Some(since), HistoryStepKind::Slot, "its turn in the batch came"))
         }
-        (Progress::Waiting, since) => Some(step(Some(since), HistoryStepKind::Slot, "its turn in the batch came")),
-        _ => Some(step(None, HistoryStepKind::Slot, "the job ran in batches of minions, and its turn came")),
+        _ => Some(step(
+            None,
+            HistoryStepKind::Slot,
+            "the job ran in batches of minions, and its turn came",
+        )),
     }
 }
 
@@ -140,9 +168,11 @@ fn presence(known: &Known) -> HistoryStep {
     let minion = &known.minion;
     let at = known.at.as_deref().unwrap_or("a master");
     match (known.whereabouts.presence, known.whereabouts.since) {
-        (Presentness::Connected, since) => {
-            step(since, HistoryStepKind::Presence, format!("{minion} is attached to {at} since then"))
-        }
+        (Presentness::Connected, since) => step(
+            since,
+            HistoryStepKind::Presence,
+            format!("{minion} is attached to {at} since then"),
+        ),
         (Presentness::Unknown, _) => step(
             None,
             HistoryStepKind::Presence,
@@ -153,9 +183,11 @@ fn presence(known: &Known) -> HistoryStep {
             HistoryStepKind::Presence,
             format!("{minion} lost its session, and no master has one since then"),
         ),
-        (Presentness::Disconnected, None) => {
-            step(None, HistoryStepKind::Presence, format!("{minion} has no session, and none since the masters started"))
-        }
+        (Presentness::Disconnected, None) => step(
+            None,
+            HistoryStepKind::Presence,
+            format!("{minion} has no session, and none since the masters started"),
+        ),
     }
 }
 
@@ -169,18 +201,24 @@ fn middle(known: &Known) -> Vec<HistoryStep> {
             let offered = if known.batched { "its turn came" } else { "the job was opened" };
             let text = match known.whereabouts.presence {
                 Presentness::Connected => format!(
-                    "not accepted yet: its master offers it again every {} ms until {} ms after {offered}",
+                    "not accepted yet: its master offers it again every {} ms until {} ms after \
+                     {offered}",
                     known.offer_again_ms, known.ttl_ms
                 ),
                 Presentness::Disconnected | Presentness::Unknown => format!(
-                    "not delivered: whichever master it attaches to offers it, until {} ms after {offered}",
+                    "not delivered: whichever master it attaches to offers it, \
+                     until {} ms after {offered}",
                     known.ttl_ms
                 ),
             };
             vec![presence(known), step(None, HistoryStepKind::Delivery, text)]
         }
         Progress::Accepted => vec![
-            step(Some(since), HistoryStepKind::Accepted, format!("{minion} had it on its disk, and runs it or is about to")),
+            step(
+                Some(since),
+                HistoryStepKind::Accepted,
+                format!("{minion} had it on its disk, and runs it or is about to"),
+            ),
             presence(known),
             step(
                 None,
@@ -188,25 +226,32 @@ fn middle(known: &Known) -> Vec<HistoryStep> {
                 match known.whereabouts.presence {
                     Presentness::Connected => "its result is waited for",
                     Presentness::Disconnected | Presentness::Unknown => {
-                        "its result is kept on its disk until a master with a quorum has committed it"
+                        "its result is kept on its disk until a master with a quorum has committed \
+                         it"
                     }
                 },
             ),
         ],
         Progress::Expired if known.batched => {
-            let text =
-                format!("expired: {minion} did not claim its slot within {} ms, so it never started", known.ttl_ms);
+            let text = format!(
+                "expired: {minion} did not claim its slot within {} ms, so it never started",
+                known.ttl_ms
+            );
             vec![presence(known), step(Some(since), HistoryStepKind::Ended, text)]
         }
         Progress::Expired => {
             let text = format!(
-                "expired: the cluster did not hear within {} ms that {minion} had accepted it; a result that comes later still counts",
+                "expired: the cluster did not hear within {} ms that {minion} had accepted it; \
+                 a result that comes later still counts",
                 known.ttl_ms
             );
             vec![presence(known), step(Some(since), HistoryStepKind::Ended, text)]
         }
         Progress::Unreachable if known.enrolled.is_some_and(|enrolled| enrolled > known.opened) => {
-            let text = format!("{minion} was installed anew after the job was opened: it is unknown whether it ran");
+            let text = format!(
+                "{minion} was installed anew after the job was opened: \
+                 it is unknown whether it ran"
+            );
             vec![step(known.enrolled, HistoryStepKind::Ended, text)]
         }
         Progress::Unreachable => {
@@ -223,12 +268,22 @@ fn middle(known: &Known) -> Vec<HistoryStep> {
                 "the cluster was restored or recovered: no master offers the job any more",
             )]
         }
-        Progress::Superseded => vec![step(Some(since), HistoryStepKind::Ended, "a newer deployment took its place")],
+        Progress::Superseded => {
+            vec![step(Some(since), HistoryStepKind::Ended, "a newer deployment took its place")]
+        }
         Progress::Skipped => {
-            vec![step(Some(since), HistoryStepKind::Ended, "another minion failed, and the batch was to end there")]
+            vec![step(
+                Some(since),
+                HistoryStepKind::Ended,
+                "another minion failed, and the batch was to end there",
+            )]
         }
         Progress::Killed => {
-            vec![step(Some(since), HistoryStepKind::Ended, "an operator ended the job before it had accepted it")]
+            vec![step(
+                Some(since),
+                HistoryStepKind::Ended,
+                "an operator ended the job before it had accepted it",
+            )]
         }
     }
 }
@@ -244,7 +299,10 @@ fn answered(known: &Known) -> Vec<HistoryStep> {
         )];
     };
     let ran = if known.progress.0 == Progress::Interrupted {
-        format!("{minion} accepted it, and a crash took it before it had a result; it was not run again")
+        format!(
+            "{minion} accepted it, and a crash took it before it had a result; \
+             it was not run again"
+        )
     } else {
         let ms = record.outcome.duration_ms;
         let code = record.outcome.retcode;
@@ -267,26 +325,33 @@ fn remedy(known: &Known) -> Option<String> {
     match (known.progress.0, known.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
         (Progress::Interrupted, _) => Some(format!("look at what it left behind, then {again}")),
-        (Progress::Held, _) if !known.batched => Some("it owes an older deployment first: saltern job active".into()),
+        (Progress::Held, _) if !known.batched => {
+            Some("it owes an older deployment first: saltern job active".into())
+        }
         (Progress::Held, _) => Some(format!(
-            "saltern job show {jid} says who is at work; a paused one goes on with saltern job resume {jid}"
+            "saltern job show {jid} says who is at work; \
+             a paused one goes on with saltern job resume {jid}"
         )),
         (Progress::Accepted, Presentness::Disconnected) if known.batched => Some(format!(
-            "{minion} keeps its slot in the batch until it answers. Bring it back; or, if it is off for good, run \
-             `saltern key delete {minion}` and `saltern job resume {jid}`"
+            "{minion} keeps its slot in the batch until it answers. Bring it back; \
+             or, if it is off for good, run `saltern key delete {minion}` and `saltern job resume \
+             {jid}`"
         )),
         (Progress::Unreachable, _) if known.batched => Some(format!(
-            "if the batch is paused, make sure that the job no longer runs on {minion}, then run `saltern job resume {jid}`"
+            "if the batch is paused, make sure that the job no longer runs on {minion}, \
+             then run `saltern job resume {jid}`"
         )),
         (Progress::Waiting, Presentness::Connected) => None,
-        (Progress::Waiting | Progress::Accepted, Presentness::Unknown) => {
-            Some("bring its master back, or wait until it has found another one: saltern cluster status".into())
-        }
+        (Progress::Waiting | Progress::Accepted, Presentness::Unknown) => Some(
+            "bring its master back, or wait until it has found another one: saltern cluster status"
+                .into(),
+        ),
         (Progress::Waiting | Progress::Accepted, Presentness::Disconnected) => {
             Some(format!("look at saltern-minion on {minion}: journalctl -u saltern-minion"))
         }
         (Progress::Accepted, Presentness::Connected) => Some(format!(
-            "saltern run -L {minion} saltutil.find_job {jid} shows its process; saltern job kill {jid} ends it"
+            "saltern run -L {minion} saltutil.find_job {jid} shows its process; \
+             saltern job kill {jid} ends it"
         )),
         (Progress::Expired, _) => Some(format!("give it longer with --queue 7d, or {again}")),
         (Progress::Unreachable, _) => Some(format!("saltern key show {minion}")),
@@ -351,11 +416,16 @@ mod tests {
     fn a_history_goes_from_the_opening_to_what_is_waited_for() {
         let known = waiting();
         let expect = [
-            ("opened", "root asked m1 to run cmd.run on 2 minions; a majority had it on disk at revision 42"),
+            (
+                "opened",
+                "root asked m1 to run cmd.run on 2 minions; \
+                 a majority had it on disk at revision 42",
+            ),
             ("presence", "web-b is attached to m2 since then"),
             (
                 "delivery",
-                "not accepted yet: its master offers it again every 2000 ms until 60000 ms after the job was opened",
+                "not accepted yet: its master offers it again every 2000 ms until 60000 ms after \
+                 the job was opened",
             ),
         ];
         assert_eq!(told(&known), expect.map(|(kind, text)| (kind, text.to_owned())));
@@ -365,7 +435,12 @@ mod tests {
     #[test]
     fn every_state_has_its_steps_and_its_remedy() {
         for (progress, presence, expect, remedy) in [
-            (Progress::Waiting, Presentness::Disconnected, vec!["opened", "presence", "delivery"], Some("journalctl")),
+            (
+                Progress::Waiting,
+                Presentness::Disconnected,
+                vec!["opened", "presence", "delivery"],
+                Some("journalctl"),
+            ),
             (
                 Progress::Waiting,
                 Presentness::Unknown,
@@ -378,11 +453,36 @@ mod tests {
                 vec!["opened", "accepted", "presence", "delivery"],
                 Some("find_job"),
             ),
-            (Progress::Expired, Presentness::Disconnected, vec!["opened", "presence", "ended"], Some("--queue 7d")),
-            (Progress::Unreachable, Presentness::Connected, vec!["opened", "ended"], Some("key show web-b")),
-            (Progress::Killed, Presentness::Connected, vec!["opened", "ended"], Some("run it again")),
-            (Progress::Skipped, Presentness::Connected, vec!["opened", "ended"], Some("run it again")),
-            (Progress::Cancelled, Presentness::Connected, vec!["opened", "ended"], Some("run it again")),
+            (
+                Progress::Expired,
+                Presentness::Disconnected,
+                vec!["opened", "presence", "ended"],
+                Some("--queue 7d"),
+            ),
+            (
+                Progress::Unreachable,
+                Presentness::Connected,
+                vec!["opened", "ended"],
+                Some("key show web-b"),
+            ),
+            (
+                Progress::Killed,
+                Presentness::Connected,
+                vec!["opened", "ended"],
+                Some("run it again"),
+            ),
+            (
+                Progress::Skipped,
+                Presentness::Connected,
+                vec!["opened", "ended"],
+                Some("run it again"),
+            ),
+            (
+                Progress::Cancelled,
+                Presentness::Connected,
+                vec!["opened", "ended"],
+                Some("run it again"),
+            ),
         ] {
             let mut known = waiting();
             known.progress = (progress, at(9));
@@ -410,8 +510,13 @@ mod tests {
 
     #[test]
     fn a_result_says_which_way_it_came() {
-        let outcome =
-            Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value: Value::Null, duration_ms: 120 };
+        let outcome = Outcome {
+            kind: OutcomeKind::Finished,
+            success: true,
+            retcode: 0,
+            value: Value::Null,
+            duration_ms: 120,
+        };
         let mut known = Known { batched: true, conflicts: 2, ..waiting() };
         let record = ReturnRecord {
             jid: known.jid,

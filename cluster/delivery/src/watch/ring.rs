@@ -1,16 +1,18 @@
-//! The newest log entries that produce events, kept so that clients can resume a stream where they stopped.
+//! The newest log entries that produce events, kept so that clients can resume a stream where they
+//! stopped.
 //!
 //! ```text
 //!        gone │ floor < … entries … ≤ newest │ not applied yet
 //!             └── a reader from here on misses nothing; one from before is told of the gap
 //! ```
 //!
-//! Every master applies the same entries in the same order, so that a place in the log ([`Cursor`]: an entry, and an event in it)
-//! means the same at each of them. A reader holds only its cursor: a slow one costs nothing, and is told when entries were dropped
-//! before it read them.
+//! Every master applies the same entries in the same order, so that a place in the log ([`Cursor`]:
+//! an entry, and an event in it) means the same at each of them. A reader holds only its cursor: a
+//! slow one costs nothing, and is told when entries were dropped before it read them.
 //!
-//! **Invariants.** A reader that resumes at a cursor gets every event after it once and in order, or a [`Gap`]. What is held is
-//! bounded in entries and in bytes. Nothing is rendered before a client reads it.
+//! **Invariants.** A reader that resumes at a cursor gets every event after it once and in order,
+//! or a [`Gap`]. What is held is bounded in entries and in bytes. Nothing is rendered before a
+//! client reads it.
 
 use saltern_store::AppliedEntry;
 use saltern_store::command::Effect;
@@ -43,7 +45,10 @@ pub struct Cursor {
 
 /// A text that is no cursor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no place in the events: give the id of an event, for example 4711.0, or leave it out to begin now")]
+#[error(
+    "{0:?} is no place in the events: give the id of an event, for example 4711.0, \
+     or leave it out to begin now"
+)]
 pub struct CursorError(String);
 
 impl Cursor {
@@ -63,11 +68,13 @@ impl FromStr for Cursor {
     type Err = CursorError;
 
     fn from_str(text: &str) -> Result<Self, CursorError> {
-        let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let digits =
+            |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let halves = text.split_once('.').filter(|(entry, event)| digits(entry) && digits(event));
-        let parsed = halves
-            .filter(|_| text.len() <= CURSOR_CHARS_MAX)
-            .and_then(|(entry, event)| Some(Self { revision: entry.parse().ok()?, position: event.parse().ok()? }));
+        let parsed =
+            halves.filter(|_| text.len() <= CURSOR_CHARS_MAX).and_then(|(entry, event)| {
+                Some(Self { revision: entry.parse().ok()?, position: event.parse().ok()? })
+            });
         parsed.ok_or_else(|| CursorError(text.chars().take(CURSOR_CHARS_MAX).collect()))
     }
 }
@@ -121,7 +128,9 @@ impl Ring {
         let weight = entry.effects.iter().map(weigh).sum();
         self.bytes += weight;
         self.entries.push_back((entry, weight));
-        while self.entries.len() > self.entries_max || (self.bytes > self.bytes_max && self.entries.len() > 1) {
+        while self.entries.len() > self.entries_max
+            || (self.bytes > self.bytes_max && self.entries.len() > 1)
+        {
             let Some((gone, weight)) = self.entries.pop_front() else { return };
             self.floor = gone.index;
             self.bytes -= weight;
@@ -145,7 +154,13 @@ impl Ring {
             _ => cursor.revision,
         };
         let start = self.entries.partition_point(|(entry, _)| entry.index < first);
-        Ok(self.entries.iter().skip(start).take(limit).map(|(entry, _)| Arc::clone(entry)).collect())
+        Ok(self
+            .entries
+            .iter()
+            .skip(start)
+            .take(limit)
+            .map(|(entry, _)| Arc::clone(entry))
+            .collect())
     }
 }
 
@@ -194,7 +209,9 @@ fn weigh_value(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len() + 32,
         Value::Array(values) => values.iter().map(weigh_value).sum::<usize>() + 32,
-        Value::Object(fields) => fields.iter().map(|(name, value)| name.len() + weigh_value(value) + 32).sum(),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, value)| name.len() + weigh_value(value) + 32).sum()
+        }
         Value::Null | Value::Bool(_) | Value::Number(_) => 32,
     }
 }
@@ -203,7 +220,7 @@ fn weigh_value(value: &Value) -> usize {
 mod tests {
     use super::*;
     use saltern_store::command::Reply;
-    use saltern_wire::{LogicalTime, MinionId, LogIndex};
+    use saltern_wire::{LogIndex, LogicalTime, MinionId};
 
     /// An entry with so many events; none is an entry that tells nothing.
     fn entry(index: u64, events: u32) -> Arc<AppliedEntry> {
@@ -223,7 +240,9 @@ mod tests {
     fn dice(seed: u64) -> impl FnMut(u64) -> u64 {
         let mut state = seed;
         move |below| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) % below
         }
     }
@@ -248,7 +267,8 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_goes_from_master_to_master_sees_every_event_once_and_in_order_or_hears_of_a_gap() {
+    fn a_reader_that_goes_from_master_to_master_sees_every_event_once_and_in_order_or_hears_of_a_gap()
+     {
         let mut gaps = 0;
         let mut whole = 0;
         for seed in 0..300 {
@@ -262,7 +282,9 @@ mod tests {
             let mut from = cursor;
             for _ in 0..120 {
                 match dice(8) {
-                    0..=2 => log.push(entry(log.len() as u64 + 1, u32::try_from(dice(4)).expect("few"))),
+                    0..=2 => {
+                        log.push(entry(log.len() as u64 + 1, u32::try_from(dice(4)).expect("few")))
+                    }
                     3 | 4 => {
                         let master = dice(3) as usize;
                         while applied[master] < log.len() && dice(4) > 0 {
@@ -278,7 +300,8 @@ mod tests {
                     }
                     6 => at = dice(3) as usize,
                     _ if applied[at] as u64 >= cursor.revision => {
-                        // The last event seen is somewhere in an entry, if the reader was cut off there.
+                        // The last event seen is somewhere in an entry, if the reader was cut off
+                        // there.
                         if let Some(last) = seen.last().copied().filter(|_| dice(2) == 0) {
                             cursor = last;
                         }
@@ -308,27 +331,50 @@ mod tests {
         let mut ring = Ring::bounded(0, usize::MAX, 10 * EFFECT_BYTES);
         (1..=100).for_each(|index| ring.push(entry(index, 1)));
         assert_eq!(ring.after(Cursor::behind(90), 99).map(|page| page.len()), Ok(10));
-        assert_eq!(ring.after(Cursor { revision: 90, position: 0 }, 99).map(|page| page.len()), Err(Gap { floor: 90 }));
-        assert_eq!(ring.after(Cursor::behind(500), 99).map(|page| page.len()), Ok(0), "not applied here yet");
+        assert_eq!(
+            ring.after(Cursor { revision: 90, position: 0 }, 99).map(|page| page.len()),
+            Err(Gap { floor: 90 })
+        );
+        assert_eq!(
+            ring.after(Cursor::behind(500), 99).map(|page| page.len()),
+            Ok(0),
+            "not applied here yet"
+        );
         ring.push(entry(101, 0));
         assert_eq!((ring.newest(), ring.floor), (101, 90));
         let mut replaced = AppliedEntry::clone(&entry(200, 0));
         replaced.effects = vec![Effect::Replaced];
         ring.push(Arc::new(replaced));
-        assert_eq!(ring.after(Cursor::behind(101), 99).map(|page| page.len()), Err(Gap { floor: 200 }));
+        assert_eq!(
+            ring.after(Cursor::behind(101), 99).map(|page| page.len()),
+            Err(Gap { floor: 200 })
+        );
         assert_eq!(ring.after(Cursor::behind(200), 99).map(|page| page.len()), Ok(0));
     }
 
     #[test]
     fn a_cursor_is_two_numbers() {
-        for good in
-            [Cursor { revision: 0, position: 0 }, Cursor::behind(u64::MAX), Cursor { revision: 4711, position: 2 }]
-        {
+        for good in [
+            Cursor { revision: 0, position: 0 },
+            Cursor::behind(u64::MAX),
+            Cursor { revision: 4711, position: 2 },
+        ] {
             assert_eq!(good.to_string().parse(), Ok(good));
         }
-        for wrong in
-            ["", "5", ".", "5.", ".5", "+5.0", "-1.0", "5.0 ", "1.2.3", "18446744073709551616.0", "1.4294967296", "x.y"]
-        {
+        for wrong in [
+            "",
+            "5",
+            ".",
+            "5.",
+            ".5",
+            "+5.0",
+            "-1.0",
+            "5.0 ",
+            "1.2.3",
+            "18446744073709551616.0",
+            "1.4294967296",
+            "x.y",
+        ] {
             let error = wrong.parse::<Cursor>().expect_err(wrong).to_string();
             assert!(error.contains("4711.0"), "{error}");
         }

@@ -1,10 +1,13 @@
-//! One job, whole: the returns so far and, for every other minion, its progress and why it has not answered.
+//! One job, whole: the returns so far and, for every other minion, its progress and why it has not
+//! answered.
 
 use crate::presence::{Presence, Whereabouts};
 use crate::target::explain_unmatched;
 use saltern_store::view::JobSummary as JobSummaryRecord;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::{JobState, JobSummary, JobView, Missing, Presence as Presentness, ReturnView};
+use saltern_wire::api::{
+    JobState, JobSummary, JobView, Missing, Presence as Presentness, ReturnView,
+};
 use saltern_wire::cast;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::key::CLONED;
@@ -21,7 +24,8 @@ pub enum ViewError {
     Store(#[from] StoreError),
     /// Its returns are too long for one answer.
     #[error(
-        "the returns of {jid} are longer than {bytes_max} bytes together: read them in pages, from /v1/jobs/{jid}?after=0"
+        "the returns of {jid} are longer than {bytes_max} bytes together: read them in pages, \
+         from /v1/jobs/{jid}?after=0"
     )]
     Large {
         /// Which job.
@@ -63,7 +67,8 @@ pub fn job_view(
     let mut minions = Vec::new();
     let mut absent = Vec::new();
     for (_, minion, progress) in progress {
-        let has_returned = matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
+        let has_returned =
+            matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
         let is_on_some_page = has_returned && matches!(wanted, Returns::After(_));
         if !is_on_some_page && !returns.contains_key(&minion) {
             absent.push(missing(state, presence, minion.clone(), progress, jid, held.opened));
@@ -84,7 +89,16 @@ pub fn job_view(
     });
     let master = master_name(summary.1, master_list.as_ref());
     let coverage = Some(presence.coverage().into());
-    Ok(Some(JobView { summary: summary.0, master, minions, returns, missing: absent, unmatched, next, coverage }))
+    Ok(Some(JobView {
+        summary: summary.0,
+        master,
+        minions,
+        returns,
+        missing: absent,
+        unmatched,
+        next,
+        coverage,
+    }))
 }
 
 /// The returns that are wanted, and where the next page begins if there may be one.
@@ -100,7 +114,11 @@ fn read_returns(
     while let Some(record) = state.returns_after(&jid, after, 1)?.pop() {
         after = Some(record.ordinal);
         let mut view = return_view(&record, master_list);
-        let text = record.outcome.value.as_str().map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
+        let text = record
+            .outcome
+            .value
+            .as_str()
+            .map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
         bytes += text.len();
         if matches!(wanted, Returns::Shortened(except) if except.as_ref() != Some(&record.minion))
             && text.len() > SHORTENED_CHARS
@@ -109,7 +127,9 @@ fn read_returns(
         }
         returns.insert(record.minion, view);
         match *wanted {
-            Returns::All(bytes_max) if bytes > bytes_max => return Err(ViewError::Large { jid, bytes_max }),
+            Returns::All(bytes_max) if bytes > bytes_max => {
+                return Err(ViewError::Large { jid, bytes_max });
+            }
             Returns::After(_) if bytes > PAGE_BYTES => return Ok((returns, after)),
             Returns::All(_) | Returns::After(_) | Returns::Shortened(_) => {}
         }
@@ -147,7 +167,9 @@ pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
         (Presentness::Connected, _) => whereabouts.trouble.clone(),
         (Presentness::Unknown, _) => Some("its master is unreachable".to_owned()),
         (Presentness::Disconnected, Some(since)) => Some(format!("disconnected since {since}")),
-        (Presentness::Disconnected, None) => Some("disconnected: not seen since this master started".to_owned()),
+        (Presentness::Disconnected, None) => {
+            Some("disconnected: not seen since this master started".to_owned())
+        }
     };
     match progress {
         Progress::Waiting => away().unwrap_or_else(|| "not delivered yet".into()),
@@ -177,7 +199,14 @@ pub fn return_view(record: &ReturnRecord, master_list: Option<&MasterList>) -> R
         OutcomeKind::Finished if success => Progress::Returned,
         OutcomeKind::Finished | OutcomeKind::Refused => Progress::Failed,
     };
-    ReturnView { value, retcode, success, state, master: master_name(record.via, master_list), duration_ms }
+    ReturnView {
+        value,
+        retcode,
+        success,
+        state,
+        master: master_name(record.via, master_list),
+        duration_ms,
+    }
 }
 
 /// A minion that has not answered the job opened at `opened`, as people see it.
@@ -189,12 +218,14 @@ pub fn missing(
     jid: JobId,
     opened: LogicalTime,
 ) -> Missing {
-    let facts = (progress == Progress::Unreachable).then(|| state.facts(&minion).ok().flatten()).flatten();
+    let facts =
+        (progress == Progress::Unreachable).then(|| state.facts(&minion).ok().flatten()).flatten();
     if facts.is_some_and(|facts| facts.enrolled > opened) {
         return Missing::new(minion, progress, "reinstalled: unknown whether it ran");
     }
 
-    let depends_on_presence = matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired);
+    let depends_on_presence =
+        matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired);
     if depends_on_presence && state.cloned_since(&minion).is_some() {
         let missing = Missing::new(minion, progress, format!("disconnected, {CLONED}"));
         return Missing { presence: Some(Presentness::Disconnected), ..missing };
@@ -241,13 +272,28 @@ mod tests {
         let since = LogicalTime::from_unix_micros(1_795_392_390_290_128);
         for (progress, presence, since, expect) in [
             (Progress::Waiting, Connected, None, "not delivered yet"),
-            (Progress::Waiting, Disconnected, Some(since), "disconnected since 2026-11-23T00:06:30.290128Z"),
-            (Progress::Waiting, Disconnected, None, "disconnected: not seen since this master started"),
+            (
+                Progress::Waiting,
+                Disconnected,
+                Some(since),
+                "disconnected since 2026-11-23T00:06:30.290128Z",
+            ),
+            (
+                Progress::Waiting,
+                Disconnected,
+                None,
+                "disconnected: not seen since this master started",
+            ),
             (Progress::Waiting, Unknown, None, "its master is unreachable"),
             (Progress::Accepted, Connected, None, "delivered, still running"),
             (Progress::Accepted, Unknown, Some(since), "delivered, its master is unreachable"),
             (Progress::Expired, Connected, None, "expired"),
-            (Progress::Expired, Disconnected, Some(since), "expired, disconnected since 2026-11-23T00:06:30.290128Z"),
+            (
+                Progress::Expired,
+                Disconnected,
+                Some(since),
+                "expired, disconnected since 2026-11-23T00:06:30.290128Z",
+            ),
             (Progress::Unreachable, Connected, None, "key not accepted"),
             (Progress::Held, Disconnected, Some(since), "its turn has not come"),
             (Progress::Skipped, Connected, None, "skipped: failhard"),

@@ -1,7 +1,8 @@
 //! Large files, laid out as plain files: git cannot read from the middle of an object.
 //!
-//! **Invariants.** A part is served as soon as it is written, so no minion waits for the end of a gigabyte. The files have no names:
-//! the kernel frees their room when they leave the cache, and after a crash.
+//! **Invariants.** A part is served as soon as it is written, so no minion waits for the end of a
+//! gigabyte. The files have no names: the kernel frees their room when they leave the cache, and
+//! after a crash.
 
 use crate::handle::Files;
 use saltern_repository::{Recent, RepositoryError};
@@ -54,18 +55,36 @@ struct Writer {
 }
 
 impl LargeFiles {
-    pub(super) fn new(files: Files, dir: &Path, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
+    pub(super) fn new(
+        files: Files,
+        dir: &Path,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Self {
         let plain = Arc::new(Recent::new(BYTES_MAX));
         let writers = Arc::new(Semaphore::new(WRITERS_MAX));
         Self { files, dir: dir.into(), plain, writers, tasks: tasks.clone(), stop: stop.clone() }
     }
 
     /// Some bytes of the blob `id`, which has `size` in all.
-    pub(super) async fn read(&self, id: ObjectId, size: u64, range: Range<u64>) -> Result<Vec<u8>, RepositoryError> {
-        let Plain { file, mut written } = self.plain.get(id).map_or_else(|| self.begin(id, size), Ok)?;
-        written.wait_for(|written| *written >= range.end).await.map_err(|_| RepositoryError::Missing(id))?;
+    pub(super) async fn read(
+        &self,
+        id: ObjectId,
+        size: u64,
+        range: Range<u64>,
+    ) -> Result<Vec<u8>, RepositoryError> {
+        let Plain { file, mut written } =
+            self.plain.get(id).map_or_else(|| self.begin(id, size), Ok)?;
+        written
+            .wait_for(|written| *written >= range.end)
+            .await
+            .map_err(|_| RepositoryError::Missing(id))?;
         let mut body = vec![0; (range.end - range.start) as usize];
-        self.files.with(TreeKind::Files, move |_| Ok(file.read_exact_at(&mut body, range.start).map(|()| body)?)).await
+        self.files
+            .with(TreeKind::Files, move |_| {
+                Ok(file.read_exact_at(&mut body, range.start).map(|()| body)?)
+            })
+            .await
     }
 
     fn begin(&self, id: ObjectId, size: u64) -> io::Result<Plain> {
@@ -78,7 +97,8 @@ impl LargeFiles {
         let (tell, written) = watch::channel(0);
         let writer = Writer { file: Arc::clone(&file), written: tell, stop: self.stop.clone() };
         let plain = self.plain.insert(id, Plain { file, written }, size.max(BYTES_MAX / FILES_MAX));
-        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(self.clone().lay_out(id, writer)));
+        self.tasks
+            .spawn(self.stop.clone().run_until_cancelled_owned(self.clone().lay_out(id, writer)));
         Ok(plain)
     }
 
@@ -86,11 +106,16 @@ impl LargeFiles {
         let readers = writer.written.clone();
         let write_and_keep = async {
             let turn = self.writers.acquire().await;
-            let copied = self.files.with(TreeKind::Files, move |repository| repository.copy(id, &mut writer)).await;
+            let copied = self
+                .files
+                .with(TreeKind::Files, move |repository| repository.copy(id, &mut writer))
+                .await;
             drop(turn);
             match copied {
                 Ok(()) => tokio::time::sleep(KEEP).await,
-                Err(error) => tracing::warn!(%id, %error, "a large file cannot be laid out for minions"),
+                Err(error) => {
+                    tracing::warn!(%id, %error, "a large file cannot be laid out for minions")
+                }
             }
         };
         tokio::select! {

@@ -5,8 +5,8 @@
 //!                                                └─ larger ──────▶ from a plain file, laid out once
 //! ```
 //!
-//! **Invariants.** Only what a usable revision of the state tree has at a path is served: no pillar, no history, nothing by id.
-//! Nothing is kept for a minion, and every cache has a bound.
+//! **Invariants.** Only what a usable revision of the state tree has at a path is served: no
+//! pillar, no history, nothing by id. Nothing is kept for a minion, and every cache has a bound.
 
 mod large;
 mod received;
@@ -78,7 +78,8 @@ pub struct FileServer {
     objects: Arc<Objects>,
     large: LargeFiles,
     readers: Semaphore,
-    /// The directory of what minions push. One part is written at a time, so that none passes a quota beside another.
+    /// The directory of what minions push. One part is written at a time, so that none passes a
+    /// quota beside another.
     received: Arc<Mutex<PathBuf>>,
 }
 
@@ -98,7 +99,13 @@ enum Content {
 
 impl FileServer {
     /// For the master `name`.
-    pub fn new(files: Files, name: &str, data_dir: &Path, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
+    pub fn new(
+        files: Files,
+        name: &str,
+        data_dir: &Path,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Self {
         let trees = files.tree_cache(TreeKind::Files);
         Self {
             large: LargeFiles::new(files.clone(), data_dir, tasks, stop),
@@ -119,7 +126,10 @@ impl FileServer {
         match call {
             FileCall::Revisions => {
                 let consensus = self.files.consensus();
-                consensus.confirm(CONFIRM_WITHIN).await.map_err(|error| Unserved::Elsewhere(error.to_string()))?;
+                consensus
+                    .confirm(CONFIRM_WITHIN)
+                    .await
+                    .map_err(|error| Unserved::Elsewhere(error.to_string()))?;
                 Ok(FileAnswer::Revisions(consensus.tables().revisions()))
             }
             FileCall::Read(read) => self.read(read).await.map(FileAnswer::Parts),
@@ -149,7 +159,9 @@ impl FileServer {
                     .with(TreeKind::Files, move |repository| objects.sizes(repository, &read))
                     .await?);
             }
-            self.files.with(TreeKind::Files, move |repository| objects.find(repository, &read, room)).await?
+            self.files
+                .with(TreeKind::Files, move |repository| objects.find(repository, &read, room))
+                .await?
         };
         let mut parts = Vec::new();
         for content in contents {
@@ -169,18 +181,20 @@ impl FileServer {
     async fn receive(&self, minion: MinionId, push: Push) -> Result<u64, String> {
         let quota = self.files.consensus().tables().settings().file_recv_bytes_max;
         if quota == 0 {
-            return Err(
-                "masters take no files from minions: allow it with `saltern config set file_recv_bytes_max BYTES`"
-                    .into(),
-            );
+            return Err("masters take no files from minions: allow it with `saltern config set \
+                        file_recv_bytes_max BYTES`"
+                .into());
         }
         let dir = Arc::clone(&self.received).lock_owned().await;
         let limits = received::Limits {
             quota,
             room_bytes: self.files.local(TreeKind::Files).room_bytes(),
-            now: UNIX_EPOCH + Duration::from_micros(self.files.consensus().clock().wall_unix_micros()),
+            now: UNIX_EPOCH
+                + Duration::from_micros(self.files.consensus().clock().wall_unix_micros()),
         };
-        let stored = tokio::task::spawn_blocking(move || received::store(&dir, &minion, &push, limits)).await;
+        let stored =
+            tokio::task::spawn_blocking(move || received::store(&dir, &minion, &push, limits))
+                .await;
         stored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }
@@ -206,12 +220,18 @@ impl Objects {
     }
 
     /// An empty part of each object of `read`. No content is read, and no large file is laid out.
-    fn sizes(&self, repository: &Arc<dyn Repository>, read: &Read) -> Result<Vec<Part>, RepositoryError> {
+    fn sizes(
+        &self,
+        repository: &Arc<dyn Repository>,
+        read: &Read,
+    ) -> Result<Vec<Part>, RepositoryError> {
         let ids = read.objects.iter().map(|name| self.id(repository, read.revision, name));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
         let infos = repository.infos(&ids)?.into_iter().zip(ids);
         infos
-            .map(|(info, id)| Ok(Part { size: info.ok_or(RepositoryError::Missing(id))?.size, body: Vec::new() }))
+            .map(|(info, id)| {
+                Ok(Part { size: info.ok_or(RepositoryError::Missing(id))?.size, body: Vec::new() })
+            })
             .collect()
     }
 
@@ -228,7 +248,9 @@ impl Objects {
             ObjectName::Modes => view.root().modes,
             ObjectName::Path(path) => view.entry(path)?.map(|entry| entry.id),
         };
-        id.ok_or_else(|| RepositoryError::Refused(format!("the revision {revision} has no {name:?}")))
+        id.ok_or_else(|| {
+            RepositoryError::Refused(format!("the revision {revision} has no {name:?}"))
+        })
     }
 
     fn view(
@@ -239,11 +261,16 @@ impl Objects {
         if let Some(view) = self.views.get(revision) {
             return Ok(view);
         }
-        let view = Arc::new(View::open_with(Arc::clone(repository), revision, Arc::clone(&self.trees))?);
+        let view =
+            Arc::new(View::open_with(Arc::clone(repository), revision, Arc::clone(&self.trees))?);
         Ok(self.views.insert(revision, (read_commit(&**repository, revision)?.tree, view), 1))
     }
 
-    fn content(&self, repository: &dyn Repository, id: ObjectId) -> Result<Content, RepositoryError> {
+    fn content(
+        &self,
+        repository: &dyn Repository,
+        id: ObjectId,
+    ) -> Result<Content, RepositoryError> {
         if let Some(content) = self.contents.get(id) {
             return Ok(content);
         }
@@ -371,7 +398,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_offset_applies_to_the_first_object_and_the_length_to_all() {
         let cluster = TestCluster::start().await;
-        let revision = cluster.push(TREE, "base", &[("a", "abcd"), ("b", "efgh"), ("c", "i")]).await;
+        let revision =
+            cluster.push(TREE, "base", &[("a", "abcd"), ("b", "efgh"), ("c", "i")]).await;
 
         let read = Read { offset: 1, length: 5, ..read_of(revision, &["a", "b", "c"]) };
         let answer = call(&cluster, FileCall::Read(read)).await;

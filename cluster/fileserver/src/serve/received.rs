@@ -1,7 +1,8 @@
-//! What minions send with `cp.push`: `minions/ID/files/PATH` in the data directory of the master that they are attached to.
+//! What minions send with `cp.push`: `minions/ID/files/PATH` in the data directory of the master
+//! that they are attached to.
 //!
-//! **Invariants.** A minion writes below its own directory only, and within its quota; all minions together leave room for the log.
-//! A file appears whole and synced, or not at all.
+//! **Invariants.** A minion writes below its own directory only, and within its quota; all minions
+//! together leave room for the log. A file appears whole and synced, or not at all.
 //!
 //! **Caveat.** These files are not replicated, and not in backups.
 
@@ -14,10 +15,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// A file or directory counts for at least this part of a quota, which bounds the walk that measures it.
+/// A file or directory counts for at least this part of a quota, which bounds the walk that
+/// measures it.
 const ENTRIES_MAX: u64 = 1024;
 
-/// Bytes above the disk's reserve that pushes leave free: the log has to grow too, and a master at its reserve refuses returns.
+/// Bytes above the disk's reserve that pushes leave free: the log has to grow too, and a master at
+/// its reserve refuses returns.
 const HEADROOM_BYTES: u64 = 1 << 30;
 
 /// A push that has not grown for this long is broken: its minion gives up after a minute.
@@ -40,7 +43,9 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
     let own = all.join(check_name(minion.as_str().as_bytes()).map_err(io::Error::other)?);
     let names = split_path(path).map_err(io::Error::other)?;
     if names.is_empty() || offset.saturating_add(body.len() as u64) > *size {
-        return Err(io::Error::other(format!("{path:?} names no file, or the part lies behind its end")));
+        return Err(io::Error::other(format!(
+            "{path:?} names no file, or the part lies behind its end"
+        )));
     }
     let incoming = own.join("incoming");
     let dest = own.join("files").join(names.join("/"));
@@ -60,13 +65,14 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
     };
     if used(&own, [&partial, &dest], least)?.saturating_add(needed) > quota {
         return refuse(format!(
-            "{size} more bytes from {minion} exceed file_recv_bytes_max ({quota}): raise it, or clear minions/{minion} on the \
-             master. A broken push counts for ten minutes"
+            "{size} more bytes from {minion} exceed file_recv_bytes_max ({quota}): raise it, \
+             or clear minions/{minion} on the master. A broken push counts for ten minutes"
         ));
     }
     if (size - offset).saturating_add(HEADROOM_BYTES) > room_bytes {
         return refuse(format!(
-            "{size} more bytes would leave the master less than 1 GiB above its disk's reserve: clear minions/ there, or make room"
+            "{size} more bytes would leave the master less than 1 GiB above its disk's reserve: \
+             clear minions/ there, or make room"
         ));
     }
     let mut file = File::options().append(true).create(true).open(&partial)?;
@@ -83,7 +89,10 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
 fn remove_abandoned(incoming: &Path, now: SystemTime) -> io::Result<()> {
     for entry in fs::read_dir(incoming)? {
         let entry = entry?;
-        if now.duration_since(entry.metadata()?.modified()?).is_ok_and(|idle| idle > ABANDONED_AFTER) {
+        if now
+            .duration_since(entry.metadata()?.modified()?)
+            .is_ok_and(|idle| idle > ABANDONED_AFTER)
+        {
             fs::remove_file(entry.path())?;
         }
     }
@@ -104,7 +113,8 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, own: &Path) -> io::Result<(
     fs::create_dir_all(dest.parent().unwrap_or(own))?;
     fs::rename(partial, dest)?;
     // The minion may remove its own copy next.
-    let mut dirs = dest.ancestors().skip(1).take_while(|dir| *dir != own).chain(own.ancestors().take(3));
+    let mut dirs =
+        dest.ancestors().skip(1).take_while(|dir| *dir != own).chain(own.ancestors().take(3));
     dirs.try_for_each(|dir| File::open(dir)?.sync_all())
 }
 
@@ -150,7 +160,8 @@ mod tests {
     /// Sends the part of the file `abcd` that begins at `offset`, and claims that it is `body`.
     fn send_part(directory: &Path, offset: u64, body: &str) -> io::Result<u64> {
         let id = ObjectId::of(ObjectKind::Blob, b"abcd").unwrap();
-        let push = Push { path: "motd".into(), id, offset, part: Part { size: 4, body: body.into() } };
+        let push =
+            Push { path: "motd".into(), id, offset, part: Part { size: 4, body: body.into() } };
         let limits = Limits { quota: 4096, room_bytes: u64::MAX, now: SystemTime::UNIX_EPOCH };
         store(directory, &MinionId::new("web").unwrap(), &push, limits)
     }

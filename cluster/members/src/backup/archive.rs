@@ -1,4 +1,5 @@
-//! Writes the truth of this master, with its usable revisions of files and pillar, as an archive, piece by piece.
+//! Writes the truth of this master, with its usable revisions of files and pillar, as an archive,
+//! piece by piece.
 
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Files;
@@ -9,7 +10,7 @@ use saltern_wire::archive::{ArchiveHead, ArchiveMember, FORMAT, Writer};
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::TreeKind;
 use saltern_wire::master::MasterRecord;
-use saltern_wire::{LogicalTime, LogIndex};
+use saltern_wire::{LogIndex, LogicalTime};
 use std::ops::ControlFlow;
 
 /// Why an archive was not written to its end.
@@ -38,12 +39,13 @@ pub struct Written {
     pub time: LogicalTime,
     /// Length, in bytes.
     pub bytes: u64,
-    /// Environments whose current revision is not in it: no master has it, or this one's copy is corrupt.
+    /// Environments whose current revision is not in it: no master has it, or this one's copy is
+    /// corrupt.
     pub environments_lacking: u64,
 }
 
-/// Writes the truth as it is now to `sink`, a section at a time, and stops when `sink` says so. Blocks for as long as it
-/// takes; entries are applied meanwhile.
+/// Writes the truth as it is now to `sink`, a section at a time, and stops when `sink` says so.
+/// Blocks for as long as it takes; entries are applied meanwhile.
 pub fn write(
     files: &Files,
     credentials: &Credentials,
@@ -77,23 +79,28 @@ pub fn write(
     if pass(begin).is_break() {
         return Err(ArchiveWriteError::Unwanted);
     }
-    let mut row = |table: &'static str, key: &[u8], value: &[u8]| match writer.row(table, key, value) {
-        Some(section) => pass(section),
-        None => ControlFlow::Continue(()),
-    };
+    let mut row =
+        |table: &'static str, key: &[u8], value: &[u8]| match writer.row(table, key, value) {
+            Some(section) => pass(section),
+            None => ControlFlow::Continue(()),
+        };
     let mut counts = export.rows(&mut row)?.ok_or(ArchiveWriteError::Unwanted)?;
     let mut environments_lacking = 0;
     for tree in TreeKind::ALL {
         let usable = export.usable(tree);
         let commits = revisions.select(tree, &usable)?;
         for record in machine.tables().environments().iter().filter(|record| record.tree == tree) {
-            if usable.contains(&record.current.commit) && !commits.contains(&record.current.commit) {
+            if usable.contains(&record.current.commit) && !commits.contains(&record.current.commit)
+            {
                 tracing::error!(%tree, environment = %record.name, "this archive lacks a current revision that is lost or corrupt");
                 environments_lacking += 1;
                 counts.insert("environments_lacking".into(), environments_lacking);
             }
         }
-        revisions.rows(tree, &commits, &mut row)?.continue_value().ok_or(ArchiveWriteError::Unwanted)?;
+        revisions
+            .rows(tree, &commits, &mut row)?
+            .continue_value()
+            .ok_or(ArchiveWriteError::Unwanted)?;
         counts.insert(format!("{tree}_revisions"), commits.len() as u64);
     }
     let certificate = credentials.certificate.clone();
@@ -105,5 +112,10 @@ pub fn write(
 }
 
 fn member(record: &MasterRecord) -> ArchiveMember {
-    ArchiveMember { id: record.id, name: record.name.clone(), region: record.region.clone(), zone: record.zone.clone() }
+    ArchiveMember {
+        id: record.id,
+        name: record.name.clone(),
+        region: record.region.clone(),
+        zone: record.zone.clone(),
+    }
 }

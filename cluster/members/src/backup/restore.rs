@@ -1,16 +1,20 @@
-//! `saltern-master restore`: a cluster out of an archive and the root key in the safe, on this machine's disk only.
+//! `saltern-master restore`: a cluster out of an archive and the root key in the safe, on this
+//! machine's disk only.
 //!
 //! ```text
 //!   every byte of the archive, and the root key ─▶ checked ─▶ `restoring` ─▶ state/ ─▶ log/ (the only voter, the new generation)
 //!       ─▶ credentials, `master.json` last ─▶ `restoring` removed
 //! ```
 //!
-//! **Invariants.** Nothing is written before the archive is known to be whole and to belong to the root key. A directory with the file
-//! `restoring` and without `master.json` holds what an interrupted restore left: the next one begins anew. The new cluster has
-//! an id that was drawn just now, the former one's CA, and a generation far above its own: two restores of one archive make
-//! two clusters, and minions follow the first that they meet. One that is made for practice has a CA of its own, and none follows it.
+//! **Invariants.** Nothing is written before the archive is known to be whole and to belong to the
+//! root key. A directory with the file `restoring` and without `master.json` holds what an
+//! interrupted restore left: the next one begins anew. The new cluster has an id that was drawn
+//! just now, the former one's CA, and a generation far above its own: two restores of one archive
+//! make two clusters, and minions follow the first that they meet. One that is made for practice
+//! has a CA of its own, and none follows it.
 //!
-//! **It refuses** another master's directory, an archive that is not whole, and the root key of another CA.
+//! **It refuses** another master's directory, an archive that is not whole, and the root key of
+//! another CA.
 
 use crate::bootstrap::{self, BootstrapError};
 use crate::new_cluster::NewCluster;
@@ -25,7 +29,7 @@ use saltern_repository::RepositoryError;
 use saltern_store::archive::{Import, check_row};
 use saltern_store::dir::{LOG, SNAPSHOTS, STATE};
 use saltern_store::kv::Engine;
-use saltern_store::{FlushBy, Log, StoreHealth, StoreError, Tables};
+use saltern_store::{FlushBy, Log, StoreError, StoreHealth, Tables};
 use saltern_wire::archive::{ArchiveError, Part, Reader, Verified};
 use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::threshold::Share;
@@ -45,8 +49,8 @@ const RESTORING_FILE: &str = "restoring";
 /// What an interrupted restore may have left, besides the credentials.
 const REMAINS: [&str; 5] = [STATE, LOG, SNAPSHOTS, Repositories::DIR, "mark"];
 
-/// Generations that are passed over: each recovery since the archive was written has raised it by one, and minions follow
-/// higher ones only.
+/// Generations that are passed over: each recovery since the archive was written has raised it by
+/// one, and minions follow higher ones only.
 const GENERATIONS_SKIPPED: u64 = 1000;
 
 /// Piece in which an archive is read, in bytes.
@@ -59,9 +63,11 @@ pub struct RestoreRequest {
     pub archive: PathBuf,
     /// The archive. This process may lack the right to open it by its name.
     pub file: File,
-    /// All of the CA's key, from the safe. Without it the cluster is for practice: it has a CA of its own.
+    /// All of the CA's key, from the safe. Without it the cluster is for practice: it has a CA of
+    /// its own.
     pub root_key: Option<Share>,
-    /// Further clusters whose minions are to follow, beside the one in the archive and those it succeeds.
+    /// Further clusters whose minions are to follow, beside the one in the archive and those it
+    /// succeeds.
     pub succeeds: Vec<ClusterId>,
     /// The generation, if not the one that follows from the archive.
     pub generation: Option<u64>,
@@ -96,8 +102,8 @@ pub enum RestoreError {
     },
     /// The root key belongs to another cluster.
     #[error(
-        "the root key is of the CA {root_key}, the archive is of the CA {archive}: bring the root key of that cluster; nothing \
-         was written"
+        "the root key is of the CA {root_key}, the archive is of the CA {archive}: \
+         bring the root key of that cluster; nothing was written"
     )]
     OtherKey {
         /// The root key's CA.
@@ -106,7 +112,9 @@ pub enum RestoreError {
         archive: String,
     },
     /// A generation that fences no former master.
-    #[error("generation {wanted} is not above {held}, the one in the archive: minions would not follow")]
+    #[error(
+        "generation {wanted} is not above {held}, the one in the archive: minions would not follow"
+    )]
     Generation {
         /// What was asked for.
         wanted: u64,
@@ -131,8 +139,8 @@ pub enum RestoreError {
 }
 
 impl RestoreError {
-    /// sysexits.h: 65 for a file that cannot be trusted, 66 for one that cannot be read, 64 for a generation that cannot be, 74
-    /// for the disk, 77 for keys, 78 for the directory.
+    /// sysexits.h: 65 for a file that cannot be trusted, 66 for one that cannot be read, 64 for a
+    /// generation that cannot be, 74 for the disk, 77 for keys, 78 for the directory.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::File { .. } => 66,
@@ -172,8 +180,16 @@ pub struct Restored {
 impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = |name: &str| self.archive.end.counts.get(name).copied().unwrap_or(0);
-        writeln!(f, "restored        revision {} of {}", self.archive.head.revision, self.archive.head.time)?;
-        writeln!(f, "from cluster    {} (generation {})", self.former, self.archive.head.generation)?;
+        writeln!(
+            f,
+            "restored        revision {} of {}",
+            self.archive.head.revision, self.archive.head.time
+        )?;
+        writeln!(
+            f,
+            "from cluster    {} (generation {})",
+            self.former, self.archive.head.generation
+        )?;
         writeln!(f, "cluster         {} (generation {})", self.cluster, self.generation)?;
         writeln!(f, "master          {} ({})", self.name, self.master)?;
         writeln!(
@@ -186,16 +202,30 @@ impl fmt::Display for Restored {
         )?;
         write!(f, "{}", self.files)?;
         writeln!(f, "cancelled       {} jobs that were open", count("jobs_open"))?;
-        writeln!(f, "data directory     {}", self.data_dir.display())?;
+        writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
         if self.practice {
-            writeln!(f, "It is for practice: it has a CA of its own, and no minion of the former cluster follows it.")?;
+            writeln!(
+                f,
+                "It is for practice: it has a CA of its own, and no minion of the former cluster \
+                 follows it."
+            )?;
         } else {
-            writeln!(f, "Minions follow once they reach it, and obey no master of the former cluster any more.")?;
+            writeln!(
+                f,
+                "Minions follow once they reach it, and obey no master of the former cluster any \
+                 more."
+            )?;
         }
-        writeln!(f, "All API tokens are revoked, because the backup may be older than a revocation.")?;
+        writeln!(
+            f,
+            "All API tokens are revoked, because the backup may be older than a revocation."
+        )?;
         writeln!(f, "Create new ones for people, CI and Prometheus with `saltern token create`.")?;
-        writeln!(f, "Clients that have a copy of ca.pem need the new one from the data directory.")?;
+        writeln!(
+            f,
+            "Clients that have a copy of ca.pem need the new one from the data directory."
+        )?;
         writeln!(f, "If another master watched file_roots or pillar_roots, set them on this one.")?;
         writeln!(f)?;
         writeln!(f, "Start it with the same configuration:")?;
@@ -216,13 +246,18 @@ pub fn restore(
     let dir = &config.data_dir;
     let began = require_vacant(disk, dir)?;
     let archive = verify(request)?;
-    let other = request.root_key.as_ref().map(Share::public_key).filter(|public| *public != archive.head.ca);
+    let other = request
+        .root_key
+        .as_ref()
+        .map(Share::public_key)
+        .filter(|public| *public != archive.head.ca);
     if let Some(other) = other {
         let root_key = other.fingerprint().to_string();
         let archive = archive.head.ca.fingerprint().to_string();
         return Err(RestoreError::OtherKey { root_key, archive });
     }
-    let generation = request.generation.unwrap_or(archive.head.generation.saturating_add(GENERATIONS_SKIPPED));
+    let generation =
+        request.generation.unwrap_or(archive.head.generation.saturating_add(GENERATIONS_SKIPPED));
     if generation <= archive.head.generation {
         return Err(RestoreError::Generation { wanted: generation, held: archive.head.generation });
     }
@@ -233,9 +268,16 @@ pub fn restore(
     let cluster = new_cluster.cluster;
     let master = new_cluster.master;
     let (credentials, force_new_cluster) = new_cluster.prepare(config, entropy)?;
-    let log: Log<StoredEntry> = Log::open(engine.as_ref(), &dir.join(LOG), FlushBy::Thread, StoreHealth::new())?;
+    let log: Log<StoredEntry> =
+        Log::open(engine.as_ref(), &dir.join(LOG), FlushBy::Thread, StoreHealth::new())?;
     force_new_cluster::begin(&log, &state)?;
-    force_new_cluster::carry_on(&log, &state, master, &credentials.endpoints.mesh, files.entries(force_new_cluster))?;
+    force_new_cluster::carry_on(
+        &log,
+        &state,
+        master,
+        &credentials.endpoints.mesh,
+        files.entries(force_new_cluster),
+    )?;
     state.flush()?;
     drop((log, state));
     bootstrap::prepare(disk, entropy, config, &credentials, None)?;
@@ -264,9 +306,11 @@ fn new_cluster(
     (entropy, clock): (&dyn Entropy, &dyn Clock),
 ) -> Result<NewCluster, RestoreError> {
     let cluster = ClusterId::from_bytes(draw(entropy));
-    let unreadable = |cause: String| RestoreError::Unreadable { path: request.archive.clone(), cause };
+    let unreadable =
+        |cause: String| RestoreError::Unreadable { path: request.archive.clone(), cause };
     let held = state.master_list().ok_or_else(|| unreadable("it holds no master list".into()))?;
-    let held = held.verify(&archive.head.ca).map_err(|error| unreadable(error.to_string()))?.into_inner();
+    let held =
+        held.verify(&archive.head.ca).map_err(|error| unreadable(error.to_string()))?.into_inner();
     let mut succeeds = vec![archive.head.cluster];
     for further in request.succeeds.iter().chain(&held.succeeds) {
         if !succeeds.contains(further) {
@@ -295,8 +339,11 @@ fn new_cluster(
 /// Refuses another master's directory; whether an interrupted restore began here.
 fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<bool, RestoreError> {
     let marker = dir.join(RESTORING_FILE);
-    let began = disk.read(&marker, READ_BYTES as u64).map_err(|source| RestoreError::File { path: marker, source })?;
-    let names = disk.list(dir).map_err(|source| BootstrapError::Directory { dir: dir.into(), source })?;
+    let began = disk
+        .read(&marker, READ_BYTES as u64)
+        .map_err(|source| RestoreError::File { path: marker, source })?;
+    let names =
+        disk.list(dir).map_err(|source| BootstrapError::Directory { dir: dir.into(), source })?;
     if began.is_none() || names.iter().any(|name| name == MASTER_FILE) {
         bootstrap::require_vacant(disk, dir)?;
     }
@@ -310,12 +357,14 @@ fn begin(disk: &dyn Disk, dir: &Path, began: bool) -> Result<(), RestoreError> {
     if began {
         for name in REMAINS {
             let path = dir.join(name);
-            let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { disk.remove(&path) };
+            let removed =
+                if path.is_dir() { std::fs::remove_dir_all(&path) } else { disk.remove(&path) };
             removed.map_err(at(path))?;
         }
     }
     let marker = dir.join(RESTORING_FILE);
-    disk.replace(&marker, b"a restore is under way, or was interrupted: run it again\n").map_err(at(marker))
+    disk.replace(&marker, b"a restore is under way, or was interrupted: run it again\n")
+        .map_err(at(marker))
 }
 
 /// Reads every byte of an archive, and every row in it.
@@ -327,12 +376,18 @@ fn verify(request: &RestoreRequest) -> Result<Verified, RestoreError> {
     })
 }
 
-fn import(request: &RestoreRequest, engine: Arc<dyn Engine>, dir: &Path) -> Result<Arc<Tables>, RestoreError> {
+fn import(
+    request: &RestoreRequest,
+    engine: Arc<dyn Engine>,
+    dir: &Path,
+) -> Result<Arc<Tables>, RestoreError> {
     let mut import = Import::begin(engine, &dir.join(STATE))?;
     let mut packs = backup::Import::begin(dir);
     // Once more with its sums: it may be another file by now.
     read(request, &mut |table, key, value| match backup::tree_of(table) {
-        Some(tree) => packs.row(tree, value).map_err(|source| StoreError::Directory { path: dir.into(), source }),
+        Some(tree) => packs
+            .row(tree, value)
+            .map_err(|source| StoreError::Directory { path: dir.into(), source }),
         None => import.row(table, key, value),
     })?;
     let state = import.finish()?;
@@ -349,7 +404,9 @@ fn read(
     let wrong = |source| RestoreError::Archive { path: path.into(), source };
     let failed = |source| RestoreError::File { path: path.into(), source };
     let unreadable = |error: StoreError| match error {
-        StoreError::Corrupt { .. } => RestoreError::Unreadable { path: path.into(), cause: error.to_string() },
+        StoreError::Corrupt { .. } => {
+            RestoreError::Unreadable { path: path.into(), cause: error.to_string() }
+        }
         other => RestoreError::Store(other),
     };
     file.rewind().map_err(failed)?;

@@ -47,7 +47,7 @@ impl fmt::Display for Bootstrapped {
         writeln!(f, "cluster         {}", self.cluster)?;
         writeln!(f, "master          {} ({})", self.name, FIRST_MASTER)?;
         writeln!(f, "CA fingerprint  {}", self.ca_fingerprint)?;
-        writeln!(f, "data directory     {}", self.data_dir.display())?;
+        writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f, "API token       {}", self.api_token_file.display())?;
         writeln!(f)?;
         writeln!(f, "Start it with the same configuration:")?;
@@ -60,8 +60,8 @@ impl fmt::Display for Bootstrapped {
     }
 }
 
-/// Makes the cluster's secrets and the first master's data directory, with the proposal that the first `run` carries into the log. The caller
-/// has put `root_key` into the safe.
+/// Makes the cluster's secrets and the first master's data directory, with the proposal that the
+/// first `run` carries into the log. The caller has put `root_key` into the safe.
 pub fn init(
     config: &Config,
     root_key: RootKey,
@@ -98,7 +98,8 @@ pub fn init(
         retired: Vec::new(),
     });
     let ca_certificate_pem = authority.certificate_pem()?;
-    let tls_certificate_pem = authority.tls_certificate_pem(FIRST_MASTER, &public_key, &endpoints)?;
+    let tls_certificate_pem =
+        authority.tls_certificate_pem(FIRST_MASTER, &public_key, &endpoints)?;
     let bootstrap = MasterCommand::Bootstrap {
         cluster,
         ca: authority.public_key(),

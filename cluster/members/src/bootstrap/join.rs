@@ -1,11 +1,14 @@
-//! `saltern-master join`: asks the masters in the token, one after the other, for a certificate and the state secret.
+//! `saltern-master join`: asks the masters in the token, one after the other, for a certificate and
+//! the state secret.
 
 use super::token::{self, TokenError};
 use super::{BootstrapError, prepare, require_vacant};
 use crate::http::post_json;
 use saltern_config::Config;
 use saltern_consensus::pki::{Credentials, PkiError, certificate_from_pem, tls};
-use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner};
+use saltern_wire::api::{
+    Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner,
+};
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Address, Disk, Entropy, draw};
 use saltern_wire::level::{LEVEL, Newer};
@@ -58,8 +61,8 @@ pub enum JoinError {
 }
 
 impl JoinError {
-    /// sysexits.h: 64 for a malformed token, 69 if no master answered, 75 if the same token may work later, 77 if refused,
-    /// 78 for a directory that cannot be used.
+    /// sysexits.h: 64 for a malformed token, 69 if no master answered, 75 if the same token may
+    /// work later, 77 if refused, 78 for a directory that cannot be used.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Token(_) => 64,
@@ -93,7 +96,7 @@ impl fmt::Display for Joined {
         writeln!(f, "cluster         {}", self.cluster)?;
         writeln!(f, "master          {} ({})", self.name, self.master)?;
         writeln!(f, "CA fingerprint  {}", self.ca_fingerprint)?;
-        writeln!(f, "data directory     {}", self.data_dir.display())?;
+        writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f, "API token       {}", self.api_token_file.display())?;
         writeln!(f)?;
         writeln!(f, "Start it with the same configuration; it catches up and then votes:")?;
@@ -102,12 +105,19 @@ impl fmt::Display for Joined {
 }
 
 /// Joins the cluster of `token` under the name and addresses of `config`.
-pub async fn join(config: &Config, token: &str, disk: &dyn Disk, entropy: &dyn Entropy) -> Result<Joined, JoinError> {
+pub async fn join(
+    config: &Config,
+    token: &str,
+    disk: &dyn Disk,
+    entropy: &dyn Entropy,
+) -> Result<Joined, JoinError> {
     let token = token::read(token)?;
     require_vacant(disk, &config.data_dir)?;
     let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));
-    let request = JoinRequest::new(token.secret.clone(), joiner(config, &identity, LEVEL), &identity);
-    // One name for the write at every master: an answer that was lost is found again, not given twice.
+    let request =
+        JoinRequest::new(token.secret.clone(), joiner(config, &identity, LEVEL), &identity);
+    // One name for the write at every master: an answer that was lost is found again, not given
+    // twice.
     let name = RequestId::from_bytes(draw(entropy));
     let client = Arc::new(tls::pinned_client(token.ca_fingerprint)?);
     let mut unreached = Vec::new();
@@ -123,7 +133,8 @@ pub async fn join(config: &Config, token: &str, disk: &dyn Disk, entropy: &dyn E
             }
         };
         let unusable = |cause: String| JoinError::Grant { address: address.clone(), cause };
-        let credentials = accept(config, identity, grant, token.ca_fingerprint).map_err(unusable)?;
+        let credentials =
+            accept(config, identity, grant, token.ca_fingerprint).map_err(unusable)?;
         prepare(disk, entropy, config, &credentials, None)?;
         return Ok(Joined {
             cluster: credentials.cluster,
@@ -157,7 +168,10 @@ pub fn accept(
     pinned: Fingerprint,
 ) -> Result<Credentials, String> {
     if grant.ca.fingerprint() != pinned {
-        return Err(format!("its CA has fingerprint {}, the token says {pinned}", grant.ca.fingerprint()));
+        return Err(format!(
+            "its CA has fingerprint {}, the token says {pinned}",
+            grant.ca.fingerprint()
+        ));
     }
     if grant.level > LEVEL {
         return Err(Newer::level("that cluster", grant.level).to_string());
@@ -165,7 +179,9 @@ pub fn accept(
     let mut state_secret = Zeroizing::new([0; 32]);
     hex::decode_to_slice(&grant.state_secret, state_secret.as_mut_slice())
         .map_err(|_| "the state secret is not 64 hexadecimal digits".to_owned())?;
-    let pem = |what: &str, text: &str| certificate_from_pem(what, text).map_err(|error| error.to_string());
+    let pem = |what: &str, text: &str| {
+        certificate_from_pem(what, text).map_err(|error| error.to_string())
+    };
     let credentials = Credentials {
         cluster: grant.cluster,
         master: grant.master,
@@ -186,7 +202,8 @@ pub fn accept(
         master_list: grant.master_list,
     };
     credentials.check().map_err(|(_, cause)| cause)?;
-    let master_list = credentials.master_list.verify(&credentials.ca).map_err(|error| error.to_string())?;
+    let master_list =
+        credentials.master_list.verify(&credentials.ca).map_err(|error| error.to_string())?;
     if master_list.master(credentials.master).is_none() {
         return Err("its master list does not name this machine".into());
     }
@@ -208,8 +225,8 @@ async fn ask(
     name: RequestId,
 ) -> Result<JoinGrant, Ask> {
     let elsewhere = |cause: &dyn fmt::Display| Ask::Elsewhere(cause.to_string());
-    let server =
-        rustls::pki_types::ServerName::try_from(address.host().to_owned()).map_err(|error| elsewhere(&error))?;
+    let server = rustls::pki_types::ServerName::try_from(address.host().to_owned())
+        .map_err(|error| elsewhere(&error))?;
     let connect = async {
         let stream = TcpStream::connect((address.host(), address.port())).await?;
         TlsConnector::from(client).connect(server, stream).await
@@ -227,16 +244,18 @@ async fn ask(
         .map_err(|error| elsewhere(&error))?;
 
     if status.is_success() {
-        let answer: Answer<JoinGrant> = serde_json::from_slice(&body).map_err(|error| elsewhere(&error))?;
+        let answer: Answer<JoinGrant> =
+            serde_json::from_slice(&body).map_err(|error| elsewhere(&error))?;
         return Ok(answer.value);
     }
     let Ok(ApiErrorBody { error: failure }) = serde_json::from_slice(&body) else {
         return Err(elsewhere(&format!("it answered with HTTP status {status}")));
     };
     match failure.code {
-        ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Busy | ApiErrorCode::Internal => {
-            Err(elsewhere(&failure))
-        }
+        ApiErrorCode::NoQuorum
+        | ApiErrorCode::Unknown
+        | ApiErrorCode::Busy
+        | ApiErrorCode::Internal => Err(elsewhere(&failure)),
         ApiErrorCode::Invalid
         | ApiErrorCode::NotFound
         | ApiErrorCode::NoMatch

@@ -1,5 +1,5 @@
-//! How a master comes to be: the first one bootstraps a cluster, every other one joins with a token, and one that lost its data
-//! comes back under a fresh id.
+//! How a master comes to be: the first one bootstraps a cluster, every other one joins with a
+//! token, and one that lost its data comes back under a fresh id.
 //!
 //! ```text
 //!   init:  identity + CA + state secret ─▶ the root key, for the safe ─▶ data directory + bootstrap proposal ─▶ `run` proposes it
@@ -7,12 +7,13 @@
 //!   rejoin: the old certificate, over the mesh, at any other master ─▶ grant ─▶ the old data aside, the new credentials in place
 //! ```
 //!
-//! **Invariants.** `init` and `join` write into a directory that holds nothing yet, and `master.json` last: a command killed half way
-//! through leaves a directory that still counts as empty, and one that fails leaves nothing. A joiner trusts only the CA
-//! whose fingerprint is in its token.
+//! **Invariants.** `init` and `join` write into a directory that holds nothing yet, and
+//! `master.json` last: a command killed half way through leaves a directory that still counts as
+//! empty, and one that fails leaves nothing. A joiner trusts only the CA whose fingerprint is in
+//! its token.
 //!
-//! **It refuses** to found or join over another master's files. A wiped master joins again, a damaged one rejoins; both get a
-//! new id.
+//! **It refuses** to found or join over another master's files. A wiped master joins again, a
+//! damaged one rejoins; both get a new id.
 
 pub mod grant;
 mod init;
@@ -42,7 +43,8 @@ pub const BOOTSTRAP_FILE: &str = "founding.bin";
 /// What a [`Disk`] may leave of a write that a crash cut short ends in this.
 const TEMPORARY_SUFFIX: &str = "~";
 
-/// Longest API token file, in bytes: a token and a line end, with room for one that an operator chose.
+/// Longest API token file, in bytes: a token and a line end, with room for one that an operator
+/// chose.
 const TOKEN_FILE_BYTES_MAX: u64 = 1024;
 
 /// Why a data directory was not prepared. Nothing of it stays behind.
@@ -84,7 +86,8 @@ impl BootstrapError {
     /// Returns whether a full disk or an exhausted quota prevented the bootstrap.
     pub fn is_disk_full(&self) -> bool {
         match self {
-            Self::Directory { source, .. } | Self::Credentials(CredentialsError::Io { source, .. }) => {
+            Self::Directory { source, .. }
+            | Self::Credentials(CredentialsError::Io { source, .. }) => {
                 StoreError::is_full_io(source)
             }
             // The cause is the text of the system's error.
@@ -98,28 +101,39 @@ impl BootstrapError {
 pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<Proposal>, BootstrapError> {
     let path = dir.join(BOOTSTRAP_FILE);
     let read = disk.read(&path, LOG_ENTRY_BYTES_MAX as u64);
-    let Some(bytes) = read.map_err(|source| BootstrapError::Directory { dir: dir.into(), source })? else {
+    let Some(bytes) =
+        read.map_err(|source| BootstrapError::Directory { dir: dir.into(), source })?
+    else {
         return Ok(None);
     };
-    let malformed = |error: saltern_wire::CodecError| CredentialsError::Malformed { path, cause: error.to_string() };
+    let malformed = |error: saltern_wire::CodecError| CredentialsError::Malformed {
+        path,
+        cause: error.to_string(),
+    };
     Ok(Some(saltern_wire::decode(&bytes).map_err(malformed)?))
 }
 
 /// Forgets the bootstrap proposal, once the truth holds it.
 pub fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
-    disk.remove(&dir.join(BOOTSTRAP_FILE)).map_err(|source| BootstrapError::Directory { dir: dir.into(), source })
+    disk.remove(&dir.join(BOOTSTRAP_FILE))
+        .map_err(|source| BootstrapError::Directory { dir: dir.into(), source })
 }
 
 /// Reads the API's bearer token. `None` if there is no file, or nothing in it.
 pub fn api_token(disk: &dyn Disk, path: &Path) -> std::io::Result<Option<Zeroizing<String>>> {
     let Some(bytes) = disk.read(path, TOKEN_FILE_BYTES_MAX)? else { return Ok(None) };
     let bytes = Zeroizing::new(bytes);
-    let text = std::str::from_utf8(&bytes)
-        .map_err(|_| std::io::Error::new(std::io::ErrorKind::InvalidData, format!("{}: not text", path.display())))?;
+    let text = std::str::from_utf8(&bytes).map_err(|_| {
+        std::io::Error::new(
+            std::io::ErrorKind::InvalidData,
+            format!("{}: not text", path.display()),
+        )
+    })?;
     Ok(Some(Zeroizing::new(text.trim().to_owned())).filter(|token| !token.is_empty()))
 }
 
-/// Refuses a directory that holds anything but the remains of an `init` or `join` that never finished.
+/// Refuses a directory that holds anything but the remains of an `init` or `join` that never
+/// finished.
 pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
     let occupied = |found: String| Err(BootstrapError::Occupied { dir: dir.into(), found });
     let unusable = |source| BootstrapError::Directory { dir: dir.into(), source };
@@ -147,8 +161,8 @@ pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError>
     Ok(())
 }
 
-/// Writes a new master's directory: first what `init` adds, then the credentials with `master.json` last. On an error nothing
-/// that this call wrote stays behind.
+/// Writes a new master's directory: first what `init` adds, then the credentials with `master.json`
+/// last. On an error nothing that this call wrote stays behind.
 pub(crate) fn prepare(
     disk: &dyn Disk,
     entropy: &dyn Entropy,

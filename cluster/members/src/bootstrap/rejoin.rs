@@ -1,4 +1,5 @@
-//! `saltern-master rejoin`: a master whose data cannot be trusted comes back under a fresh id, without a token.
+//! `saltern-master rejoin`: a master whose data cannot be trusted comes back under a fresh id,
+//! without a token.
 //!
 //! ```text
 //!   quarantine ─▶ quarantined-T/next/fresh.key ─▶ any peer, over the mesh, under the old certificate ─▶ grant
@@ -6,12 +7,14 @@
 //!       ─▶ the file `quarantine` moved there ─▶ next/ removed
 //! ```
 //!
-//! **Invariants.** Each step is durable before the next one, and each is harmless to repeat: after a crash the operator runs
-//! the same command again. The fresh key is kept before any peer is asked, so that an answer that was lost is found again
-//! and no second id is given. The file `quarantine` goes last, so that `run` refuses until everything is in place. Nothing
-//! is deleted: the suspect data is moved to `quarantined-T/`, T being the time of the quarantine.
+//! **Invariants.** Each step is durable before the next one, and each is harmless to repeat: after
+//! a crash the operator runs the same command again. The fresh key is kept before any peer is
+//! asked, so that an answer that was lost is found again and no second id is given. The file
+//! `quarantine` goes last, so that `run` refuses until everything is in place. Nothing is deleted:
+//! the suspect data is moved to `quarantined-T/`, T being the time of the quarantine.
 //!
-//! **It refuses** to ask while a master runs on the directory, when there is no other master, and when the directory is not quarantined.
+//! **It refuses** to ask while a master runs on the directory, when there is no other master, and
+//! when the directory is not quarantined.
 
 use super::{BOOTSTRAP_FILE, BootstrapError, accept, joiner};
 use futures::StreamExt;
@@ -20,7 +23,7 @@ use saltern_config::Config;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Granted, RejoinRequest, Request, Response};
 use saltern_consensus::mesh::tls::TlsMesh;
-use saltern_consensus::pki::credentials::{self, CredentialsError, MASTER_LIST_FILE, MASTER_FILE};
+use saltern_consensus::pki::credentials::{self, CredentialsError, MASTER_FILE, MASTER_LIST_FILE};
 use saltern_consensus::pki::{Credentials, PkiError};
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine};
 use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant};
@@ -37,8 +40,8 @@ use zeroize::Zeroizing;
 /// How long the peers may take: two proposals with their own timeout, and the way there.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// What is moved aside, if it is there. The file `quarantine` follows last.
-/// Repositories stay: they are verified at the start, and may hold one of the two copies of a revision.
+/// What is moved aside, if it is there. The file `quarantine` follows last. Repositories stay: they
+/// are verified at the start, and may hold one of the two copies of a revision.
 const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", BOOTSTRAP_FILE, MASTER_LIST_FILE];
 
 /// The fresh key, before there is a certificate for it.
@@ -50,13 +53,15 @@ const NEXT_DIR: &str = "next";
 /// Longest public file that is copied, in bytes.
 const PUBLIC_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Why a master did not rejoin. What was moved so far stays moved; the same command goes on from there.
+/// Why a master did not rejoin. What was moved so far stays moved; the same command goes on from
+/// there.
 #[derive(Debug, thiserror::Error)]
 pub enum RejoinError {
     /// This directory is not quarantined.
     #[error(
-        "{dir} is not quarantined: `saltern-master check` verifies it, and `--force` gives this master a fresh id all \
-         the same; what it holds now would be moved aside"
+        "{dir} is not quarantined: `saltern-master check` verifies it, \
+         and `--force` gives this master a fresh id all the same; \
+         what it holds now would be moved aside"
     )]
     NotQuarantined {
         /// The data directory.
@@ -81,8 +86,9 @@ pub enum RejoinError {
     },
     /// There is no other master to rejoin from.
     #[error(
-        "{name} is the only master that its master list names: there is no other copy to come back from. Restore a backup, or \
-         bootstrap a new cluster in another directory; {dir} stays as it is"
+        "{name} is the only master that its master list names: \
+         there is no other copy to come back from. \
+         Restore a backup, or bootstrap a new cluster in another directory; {dir} stays as it is"
     )]
     Alone {
         /// This master.
@@ -121,8 +127,8 @@ pub enum RejoinError {
 }
 
 impl RejoinError {
-    /// sysexits.h: 64 if there is nothing to do, 69 if no peer answered or there is none, 74 for the disk, 75 if it may work
-    /// later, 78 for a directory that cannot be used.
+    /// sysexits.h: 64 if there is nothing to do, 69 if no peer answered or there is none, 74 for
+    /// the disk, 75 if it may work later, 78 for a directory that cannot be used.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::NotQuarantined { .. } => 64,
@@ -163,7 +169,8 @@ impl fmt::Display for Rejoined {
     }
 }
 
-/// Brings the master of this directory back under a fresh id. `force`: even if it is not quarantined.
+/// Brings the master of this directory back under a fresh id. `force`: even if it is not
+/// quarantined.
 pub async fn rejoin(
     config: &Config,
     force: bool,
@@ -185,29 +192,46 @@ pub async fn rejoin(
         Err(error) => return Err(error.into()),
     };
     settle(dir, &aside, &fresh, disk)?;
-    Ok(Rejoined { master: fresh.master, name: fresh.name, granted_by, aside, cause: quarantine.cause })
+    Ok(Rejoined {
+        master: fresh.master,
+        name: fresh.name,
+        granted_by,
+        aside,
+        cause: quarantine.cause,
+    })
 }
 
-/// Why the directory is doubted. With `force` an operator's word is enough; it is noted before anything else.
-fn doubt(dir: &Path, force: bool, disk: &dyn Disk, clock: &dyn Clock) -> Result<Quarantine, RejoinError> {
+/// Why the directory is doubted. With `force` an operator's word is enough; it is noted before
+/// anything else.
+fn doubt(
+    dir: &Path,
+    force: bool,
+    disk: &dyn Disk,
+    clock: &dyn Clock,
+) -> Result<Quarantine, RejoinError> {
     let path = dir.join(QUARANTINE_FILE);
     let cause = match Quarantine::read(disk, dir).map_err(at(&path))? {
         Some(quarantine) if quarantine.since != LogicalTime::ZERO => return Ok(quarantine),
-        // The file itself is damaged. Written anew it has a time, after which the directory aside is named.
+        // The file itself is damaged. Written anew it has a time, after which the directory aside
+        // is named.
         Some(damaged) => damaged.cause,
         None if force => "an operator's wish (--force)".into(),
         None => return Err(RejoinError::NotQuarantined { dir: dir.into() }),
     };
     let credentials = Credentials::load(disk, dir)?;
     let since = LogicalTime::from_unix_micros(clock.wall_unix_micros());
-    let quarantine = Quarantine { master: credentials.master, name: credentials.name, cause, since };
+    let quarantine =
+        Quarantine { master: credentials.master, name: credentials.name, cause, since };
     quarantine.replace(disk, dir).map_err(at(&path))?;
     Ok(quarantine)
 }
 
 /// A time as part of a directory's name.
 fn file_name_of(time: LogicalTime) -> String {
-    time.to_string().chars().filter(|letter| letter.is_ascii_alphanumeric() || *letter == '.').collect()
+    time.to_string()
+        .chars()
+        .filter(|letter| letter.is_ascii_alphanumeric() || *letter == '.')
+        .collect()
 }
 
 /// Asks every peer for a grant, and keeps what the first one gives in `next`.
@@ -220,8 +244,10 @@ async fn obtain(
     let dir = &config.data_dir;
     let old = Credentials::load(disk, dir)?;
     let invalid = |cause: String| RejoinError::MasterList { dir: dir.clone(), cause };
-    let master_list = old.master_list.verify(&old.ca).map_err(|error| invalid(error.to_string()))?.into_inner();
-    let peers: Vec<&MasterRecord> = master_list.masters.iter().filter(|master| master.id != old.master).collect();
+    let master_list =
+        old.master_list.verify(&old.ca).map_err(|error| invalid(error.to_string()))?.into_inner();
+    let peers: Vec<&MasterRecord> =
+        master_list.masters.iter().filter(|master| master.id != old.master).collect();
     if peers.is_empty() {
         return Err(RejoinError::Alone { name: old.name, dir: dir.clone() });
     }
@@ -234,9 +260,15 @@ async fn obtain(
             identity
         }
     };
-    let request = RejoinRequest::new(old.master, joiner(config, &identity, saltern_wire::level::LEVEL), &identity);
+    let request = RejoinRequest::new(
+        old.master,
+        joiner(config, &identity, saltern_wire::level::LEVEL),
+        &identity,
+    );
     let mesh = Mesh::new(Arc::new(
-        TlsMesh::of(&old)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
+        TlsMesh::of(&old)?
+            .from_interface(config.interface)
+            .with_congestion(config.tcp_congestion.clone()),
     ));
     mesh.learn(&master_list);
     let (grant, by) = ask_all(&mesh, &peers, request).await?;
@@ -249,8 +281,8 @@ async fn obtain(
     Ok((fresh, by))
 }
 
-/// Asks all peers at once and takes the first grant: the truth gives one key one id, whichever peer is asked. Without a grant, what
-/// a master said counts more than that another one was silent.
+/// Asks all peers at once and takes the first grant: the truth gives one key one id, whichever peer
+/// is asked. Without a grant, what a master said counts more than that another one was silent.
 async fn ask_all(
     mesh: &Arc<Mesh>,
     peers: &[&MasterRecord],
@@ -268,16 +300,19 @@ async fn ask_all(
         match answer {
             Ok(Response::Rejoined(Ok(Granted(grant)))) => return Ok((*grant, master)),
             Ok(Response::Rejoined(Err(failure))) => {
-                let later = |failure: &ApiError| failure.code.exit_code() == ApiErrorCode::NoQuorum.exit_code();
-                // A master that decides speaks for the cluster; one without a quorum only for itself.
+                let later = |failure: &ApiError| {
+                    failure.code.exit_code() == ApiErrorCode::NoQuorum.exit_code()
+                };
+                // A master that decides speaks for the cluster; one without a quorum only for
+                // itself.
                 if refused.as_ref().is_none_or(|(_, held)| later(held)) {
                     refused = Some((master, failure));
                 }
             }
             Ok(Response::Failed(cause)) => unreached.push(format!("{master}: {cause}")),
-            Ok(_) => {
-                unreached.push(format!("{master}: it answered with something else; do all masters run one version?"))
-            }
+            Ok(_) => unreached.push(format!(
+                "{master}: it answered with something else; do all masters run one version?"
+            )),
             Err(error) => unreached.push(format!("{master}: {error}")),
         }
     }
@@ -288,11 +323,17 @@ async fn ask_all(
 }
 
 /// Moves what was doubted aside and puts the fresh credentials in place.
-fn settle(dir: &Path, aside: &Path, fresh: &Credentials, disk: &dyn Disk) -> Result<(), RejoinError> {
+fn settle(
+    dir: &Path,
+    aside: &Path,
+    fresh: &Credentials,
+    disk: &dyn Disk,
+) -> Result<(), RejoinError> {
     for name in DOUBTED {
         shift(&dir.join(name), &aside.join(name))?;
     }
-    // Who it was, for an operator who looks into the old data. The old key is not kept: no master listens to it any more.
+    // Who it was, for an operator who looks into the old data. The old key is not kept: no master
+    // listens to it any more.
     let held = dir.join(MASTER_FILE);
     let copy = aside.join(MASTER_FILE);
     if !copy.exists()

@@ -1,4 +1,5 @@
-//! Join tokens as people carry them: base64url of the encoded [`JoinToken`] and a checksum of four bytes against typos.
+//! Join tokens as people carry them: base64url of the encoded [`JoinToken`] and a checksum of four
+//! bytes against typos.
 //!
 //! ```text
 //!   token = base64url( version · kind · MessagePack … · first 4 bytes of BLAKE3 of everything before )
@@ -10,10 +11,12 @@ use saltern_wire::api::{JoinSecret, JoinToken};
 use saltern_wire::limits::MASTERS_MAX;
 use saltern_wire::{CodecError, RequestId};
 
-/// Length of the check, in bytes: one damaged token in four thousand million passes it, and then fails at the master.
+/// Length of the check, in bytes: one damaged token in four thousand million passes it, and then
+/// fails at the master.
 const CHECK_BYTES: usize = 4;
 
-/// Longest token, in characters: the addresses of [`MASTERS_MAX`] masters with the longest host names, and the rest.
+/// Longest token, in characters: the addresses of [`MASTERS_MAX`] masters with the longest host
+/// names, and the rest.
 pub const TOKEN_CHARS_MAX: usize = (MASTERS_MAX * 264 + 256) * 4 / 3;
 
 /// Separates secrets of join tokens from everything else that is derived from a state secret.
@@ -26,13 +29,19 @@ pub enum TokenError {
     #[error("the join token is empty: `saltern cluster join-token` prints one")]
     Empty,
     /// Too long to be one.
-    #[error("the join token has {chars} characters, at most {TOKEN_CHARS_MAX} make sense: pass the token only")]
+    #[error(
+        "the join token has {chars} characters, at most {TOKEN_CHARS_MAX} make sense: \
+         pass the token only"
+    )]
     Long {
         /// How long it is.
         chars: usize,
     },
     /// A character that no token holds.
-    #[error("the join token holds the character {0:?}: a token is letters, digits, '-' and '_' in one line")]
+    #[error(
+        "the join token holds the character {0:?}: a token is letters, digits, \
+         '-' and '_' in one line"
+    )]
     Character(char),
     /// Cut off, or a character changed.
     #[error("the join token is incomplete or damaged: copy it again, whole")]
@@ -71,8 +80,8 @@ pub fn read(text: &str) -> Result<JoinToken, TokenError> {
     saltern_wire::decode(body).map_err(TokenError::Foreign)
 }
 
-/// The secret of the token that the request `request` makes. Derived, not drawn: a retry of the same request prints the
-/// same token at any master, and the truth remembers the first one's hash.
+/// The secret of the token that the request `request` makes. Derived, not drawn: a retry of the
+/// same request prints the same token at any master, and the truth remembers the first one's hash.
 pub fn secret(state_secret: &[u8; 32], request: RequestId) -> JoinSecret {
     let mut hasher = blake3::Hasher::new_keyed(state_secret);
     hasher.update(SECRET_CONTEXT.as_bytes());

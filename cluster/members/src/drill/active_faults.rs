@@ -1,13 +1,15 @@
-//! Which drill this master takes part in, which faults are active, and until when. Pure: time is an argument.
+//! Which drill this master takes part in, which faults are active, and until when. Pure: time is an
+//! argument.
 //!
-//! **Invariants.** At most one drill at a time. A fault ends by the earliest of: its coordinator says so, its own time, the end
-//! of the coordinator's lease. No path leaves a fault behind without a drill. What a drill owes the whole cluster falls to this
-//! master when the lease ends, unless the coordinator is heard again within [`GRACE`].
+//! **Invariants.** At most one drill at a time. A fault ends by the earliest of: its coordinator
+//! says so, its own time, the end of the coordinator's lease. No path leaves a fault behind without
+//! a drill. What a drill owes the whole cluster falls to this master when the lease ends, unless
+//! the coordinator is heard again within [`GRACE`].
 
 use saltern_wire::MasterId;
 use saltern_wire::api::drill::{
-    UNDOS_MAX, DELAY_MS_MAX, DOWN_MS_MAX, UndoList, Direction, FAULT_MS_MAX, Fault, LEASE_MS_MAX, LEASE_MS_MIN,
-    NAME_BYTES_MAX, DiskLevel, Undo,
+    DELAY_MS_MAX, DOWN_MS_MAX, Direction, DiskLevel, FAULT_MS_MAX, Fault, LEASE_MS_MAX,
+    LEASE_MS_MIN, NAME_BYTES_MAX, UNDOS_MAX, Undo, UndoList,
 };
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use std::collections::BTreeMap;
@@ -19,8 +21,8 @@ const FAULTS_MAX: usize = 16;
 /// Longest title, in bytes.
 const TITLE_BYTES_MAX: usize = 256;
 
-/// How long a silent coordinator may still be heard before its debts are paid here: a master that was frozen finds the lease over
-/// the moment it goes on, and hears the next word a second later.
+/// How long a silent coordinator may still be heard before its debts are paid here: a master that
+/// was frozen finds the lease over the moment it goes on, and hears the next word a second later.
 const GRACE: Duration = Duration::from_secs(8);
 
 /// Why a drill's wish is refused.
@@ -28,7 +30,8 @@ const GRACE: Duration = Duration::from_secs(8);
 pub enum LeaseError {
     /// Another drill has this master.
     #[error(
-        "the drill {drill} ({title}) has this master for another {left_s} s: one drill at a time; wait for its end"
+        "the drill {drill} ({title}) has this master for another {left_s} s: one drill at a time; \
+         wait for its end"
     )]
     Taken {
         /// Its id.
@@ -39,7 +42,10 @@ pub enum LeaseError {
         left_s: u64,
     },
     /// The drill has no lease here.
-    #[error("the drill {0} has no lease on this master: it ran out, or was never taken; begin the drill again")]
+    #[error(
+        "the drill {0} has no lease on this master: it ran out, or was never taken; \
+         begin the drill again"
+    )]
     NoLease(String),
     /// A figure is out of its bounds.
     #[error("{what} is {value}: it must be {bounds}")]
@@ -96,7 +102,8 @@ pub struct Suffering {
     pub links: BTreeMap<MasterId, LinkFault>,
     /// Whether minions are cut off.
     pub cuts_minions: bool,
-    /// The free space to report while a drill simulates a full disk, in 16ths of the reserve; `None` for the real value.
+    /// The free space to report while a drill simulates a full disk, in 16ths of the reserve;
+    /// `None` for the real value.
     pub room_sixteenths: Option<u64>,
     /// How wrong the wall clock is, in microseconds.
     pub clock_offset_us: i64,
@@ -130,11 +137,27 @@ impl ActiveFaults {
     }
 
     /// Takes part in `drill` until `lease_ms` from now.
-    pub fn begin(&mut self, drill: &str, title: &str, lease_ms: u64, now: Duration) -> Result<(), LeaseError> {
+    pub fn begin(
+        &mut self,
+        drill: &str,
+        title: &str,
+        lease_ms: u64,
+        now: Duration,
+    ) -> Result<(), LeaseError> {
         self.handle_time(now);
         between("the lease in milliseconds", lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
-        between("the length of the drill's id in bytes", drill.len() as u64, 1, NAME_BYTES_MAX as u64)?;
-        between("the length of the drill's title in bytes", title.len() as u64, 0, TITLE_BYTES_MAX as u64)?;
+        between(
+            "the length of the drill's id in bytes",
+            drill.len() as u64,
+            1,
+            NAME_BYTES_MAX as u64,
+        )?;
+        between(
+            "the length of the drill's title in bytes",
+            title.len() as u64,
+            0,
+            TITLE_BYTES_MAX as u64,
+        )?;
         if let Some(lease) = self.lease.as_ref().filter(|lease| lease.drill != drill) {
             return Err(LeaseError::Taken {
                 drill: lease.drill.clone(),
@@ -147,7 +170,8 @@ impl ActiveFaults {
         Ok(())
     }
 
-    /// The coordinator is still there, and this is what it has to undo. An older word than the newest one changes nothing of that.
+    /// The coordinator is still there, and this is what it has to undo. An older word than the
+    /// newest one changes nothing of that.
     pub fn renew(
         &mut self,
         drill: &str,
@@ -182,14 +206,20 @@ impl ActiveFaults {
             Fault::Crash { down_ms: ms } | Fault::Freeze { duration_ms: ms } => {
                 between("the time without the master, in milliseconds,", *ms, 1, DOWN_MS_MAX)?;
             }
-            Fault::Slow { delay_ms, .. } => between("the delay in milliseconds", *delay_ms, 1, DELAY_MS_MAX)?,
+            Fault::Slow { delay_ms, .. } => {
+                between("the delay in milliseconds", *delay_ms, 1, DELAY_MS_MAX)?
+            }
             Fault::Restart {} | Fault::Cut { .. } | Fault::Disk { .. } | Fault::Clock { .. } => {}
         }
         if self.suffered.len() >= FAULTS_MAX {
             return Err(LeaseError::Full);
         }
         if !fault.silences() {
-            self.suffered.push(Suffered { fault, peers, until: now + Duration::from_millis(duration_ms) });
+            self.suffered.push(Suffered {
+                fault,
+                peers,
+                until: now + Duration::from_millis(duration_ms),
+            });
         }
         Ok(())
     }
@@ -201,8 +231,8 @@ impl ActiveFaults {
         Ok(())
     }
 
-    /// The drill is over here, and what it still owes falls to this master at once. A drill that has no lease any more is over
-    /// already.
+    /// The drill is over here, and what it still owes falls to this master at once. A drill that
+    /// has no lease any more is over already.
     pub fn end(&mut self, drill: &str, now: Duration) {
         self.handle_time(now);
         if self.lease.as_ref().is_some_and(|lease| lease.drill == drill) {
@@ -279,14 +309,17 @@ impl ActiveFaults {
                 Fault::Cut { direction, minions, .. } => {
                     for peer in peers {
                         let link_faults = all.links.entry(*peer).or_default();
-                        link_faults.holds_out |= matches!(direction, Direction::Both | Direction::Out);
-                        link_faults.holds_in |= matches!(direction, Direction::Both | Direction::In);
+                        link_faults.holds_out |=
+                            matches!(direction, Direction::Both | Direction::Out);
+                        link_faults.holds_in |=
+                            matches!(direction, Direction::Both | Direction::In);
                     }
                     all.cuts_minions |= minions;
                 }
                 Fault::Slow { delay_ms, .. } => {
                     for peer in peers {
-                        all.links.entry(*peer).or_default().delay += Duration::from_millis(*delay_ms);
+                        all.links.entry(*peer).or_default().delay +=
+                            Duration::from_millis(*delay_ms);
                     }
                 }
                 Fault::Disk { level } => {
@@ -296,10 +329,12 @@ impl ActiveFaults {
                         DiskLevel::Full => 3,
                         DiskLevel::Exhausted => 1,
                     };
-                    all.room_sixteenths = Some(all.room_sixteenths.unwrap_or(u64::MAX).min(sixteenths));
+                    all.room_sixteenths =
+                        Some(all.room_sixteenths.unwrap_or(u64::MAX).min(sixteenths));
                 }
                 Fault::Clock { offset_ms } => {
-                    all.clock_offset_us = all.clock_offset_us.saturating_add(offset_ms.saturating_mul(1_000));
+                    all.clock_offset_us =
+                        all.clock_offset_us.saturating_add(offset_ms.saturating_mul(1_000));
                 }
                 Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => {}
             }
@@ -338,14 +373,17 @@ mod tests {
     fn struck() -> ActiveFaults {
         let mut active_faults = ActiveFaults::default();
         active_faults.begin("d1", "a cut", 10_000, S(0)).expect("no other drill");
-        active_faults.strike("d1", cut(Direction::Both), vec![MasterId(2)], 60_000, S(1)).expect("it has the lease");
+        active_faults
+            .strike("d1", cut(Direction::Both), vec![MasterId(2)], 60_000, S(1))
+            .expect("it has the lease");
         active_faults
     }
 
     #[test]
     fn a_master_takes_part_in_one_drill_at_a_time() {
         let mut active_faults = struck();
-        let taken = active_faults.begin("d2", "another", 10_000, S(4)).expect_err("taken").to_string();
+        let taken =
+            active_faults.begin("d2", "another", 10_000, S(4)).expect_err("taken").to_string();
         assert!(taken.contains("d1 (a cut)") && taken.contains("another 7 s"), "{taken}");
         assert_eq!(
             active_faults.strike("d2", cut(Direction::In), vec![], 1, S(4)),
@@ -355,7 +393,10 @@ mod tests {
         active_faults.end("d2", S(5));
         assert_eq!(active_faults.suffered().len(), 1, "a stranger ends nothing");
         active_faults.end("d1", S(5));
-        assert_eq!((active_faults.suffering(), active_faults.reverted_alone()), (Suffering::default(), 0));
+        assert_eq!(
+            (active_faults.suffering(), active_faults.reverted_alone()),
+            (Suffering::default(), 0)
+        );
         active_faults.begin("d2", "another", 10_000, S(5)).expect("it is free");
     }
 
@@ -372,29 +413,49 @@ mod tests {
     }
 
     fn owing(edition: u64, masters: &[&str]) -> UndoList {
-        UndoList { version: edition, undos: masters.iter().map(|name| Undo::Undrain { master: (*name).into() }).collect() }
+        UndoList {
+            version: edition,
+            undos: masters.iter().map(|name| Undo::Undrain { master: (*name).into() }).collect(),
+        }
     }
 
     #[test]
     fn what_a_vanished_coordinator_owes_the_cluster_falls_to_the_masters_once() {
         let mut active_faults = struck();
-        active_faults.renew("d1", "a cut", 10_000, owing(1, &["m2"]), S(4)).expect("the same one renews");
-        active_faults.renew("d1", "a cut", 10_000, owing(0, &[]), S(5)).expect("a word that was overtaken");
+        active_faults
+            .renew("d1", "a cut", 10_000, owing(1, &["m2"]), S(4))
+            .expect("the same one renews");
+        active_faults
+            .renew("d1", "a cut", 10_000, owing(0, &[]), S(5))
+            .expect("a word that was overtaken");
         assert_eq!(active_faults.owes(), owing(1, &["m2"]).undos);
         assert!(active_faults.take_due(S(14)).is_empty(), "it is still expected");
-        assert!(active_faults.take_due(S(15)).is_empty(), "the lease is over: it may have been this master that slept");
-        assert_eq!(active_faults.take_due(S(15) + GRACE), vec![("d1".to_owned(), owing(1, &["m2"]).undos)]);
-        assert!(active_faults.take_due(S(99)).is_empty() && active_faults.owes().is_empty(), "once");
+        assert!(
+            active_faults.take_due(S(15)).is_empty(),
+            "the lease is over: it may have been this master that slept"
+        );
+        assert_eq!(
+            active_faults.take_due(S(15) + GRACE),
+            vec![("d1".to_owned(), owing(1, &["m2"]).undos)]
+        );
+        assert!(
+            active_faults.take_due(S(99)).is_empty() && active_faults.owes().is_empty(),
+            "once"
+        );
     }
 
     #[test]
     fn a_coordinator_that_is_heard_again_keeps_its_debts_and_pays_them_itself() {
         let mut active_faults = struck();
-        active_faults.renew("d1", "a cut", 10_000, owing(2, &["m2", "m3"]), S(4)).expect("the same one renews");
+        active_faults
+            .renew("d1", "a cut", 10_000, owing(2, &["m2", "m3"]), S(4))
+            .expect("the same one renews");
         assert!(active_faults.handle_time(S(40)), "this master slept");
         active_faults.renew("d1", "a cut", 10_000, owing(1, &[]), S(41)).expect("an old word");
         assert_eq!(active_faults.owes(), owing(2, &["m2", "m3"]).undos, "the newest one counts");
-        active_faults.renew("d1", "a cut", 10_000, owing(3, &["m3"]), S(42)).expect("one is undone");
+        active_faults
+            .renew("d1", "a cut", 10_000, owing(3, &["m3"]), S(42))
+            .expect("one is undone");
         assert!(active_faults.take_due(S(50)).is_empty());
         active_faults.end("d1", S(51));
         assert_eq!(
@@ -426,15 +487,24 @@ mod tests {
         let slow = Fault::Slow { peers: ["m3".to_owned()].into(), delay_ms: 40 };
         active_faults.strike("d1", slow.clone(), vec![MasterId(3)], 60_000, S(2)).expect("fits");
         active_faults.strike("d1", slow, vec![MasterId(3)], 60_000, S(2)).expect("fits");
-        active_faults.strike("d1", Fault::Disk { level: DiskLevel::Full }, vec![], 60_000, S(2)).expect("fits");
-        active_faults.strike("d1", Fault::Clock { offset_ms: -3_600_000 }, vec![], 60_000, S(2)).expect("fits");
+        active_faults
+            .strike("d1", Fault::Disk { level: DiskLevel::Full }, vec![], 60_000, S(2))
+            .expect("fits");
+        active_faults
+            .strike("d1", Fault::Clock { offset_ms: -3_600_000 }, vec![], 60_000, S(2))
+            .expect("fits");
         let all = active_faults.suffering();
-        assert_eq!(all.links[&MasterId(2)], LinkFault { holds_out: true, holds_in: true, delay: Duration::ZERO });
+        assert_eq!(
+            all.links[&MasterId(2)],
+            LinkFault { holds_out: true, holds_in: true, delay: Duration::ZERO }
+        );
         assert_eq!(all.links[&MasterId(3)].delay, Duration::from_millis(80));
         assert_eq!((all.room_sixteenths, all.clock_offset_us), (Some(3), -3_600_000_000));
         active_faults.revert("d1", S(3)).expect("all of it");
         assert_eq!(active_faults.suffering(), Suffering::default());
-        active_faults.strike("d1", cut(Direction::Out), vec![MasterId(2)], 60_000, S(3)).expect("fits");
+        active_faults
+            .strike("d1", cut(Direction::Out), vec![MasterId(2)], 60_000, S(3))
+            .expect("fits");
         assert_eq!(
             active_faults.suffering().links[&MasterId(2)],
             LinkFault { holds_out: true, ..LinkFault::default() }
@@ -444,7 +514,10 @@ mod tests {
     #[test]
     fn what_is_out_of_bounds_is_refused_with_its_figure() {
         let mut active_faults = ActiveFaults::default();
-        let long = active_faults.begin("d1", "t", LEASE_MS_MAX + 1, S(0)).expect_err("too long").to_string();
+        let long = active_faults
+            .begin("d1", "t", LEASE_MS_MAX + 1, S(0))
+            .expect_err("too long")
+            .to_string();
         assert!(long.contains("60001") && long.contains("1000 to 60000"), "{long}");
         active_faults.begin("d1", "t", 10_000, S(0)).expect("fits");
         let long = active_faults
@@ -454,6 +527,9 @@ mod tests {
         for _ in 0..FAULTS_MAX {
             active_faults.strike("d1", cut(Direction::In), vec![], 1_000, S(0)).expect("fits");
         }
-        assert_eq!(active_faults.strike("d1", cut(Direction::In), vec![], 1_000, S(0)), Err(LeaseError::Full));
+        assert_eq!(
+            active_faults.strike("d1", cut(Direction::In), vec![], 1_000, S(0)),
+            Err(LeaseError::Full)
+        );
     }
 }

@@ -7,9 +7,10 @@
 //!            when the time is over ▶ the watchdog is as it was
 //! ```
 //!
-//! **Invariants.** The supervisor (systemd, a container, a shell) notices nothing: its id stays, and a freeze
-//! lasts as long as it was asked to. The way back exists before the first step is made. For the other masters, minions and
-//! operators there is no difference to `kill -9` and to `kill -STOP`.
+//! **Invariants.** The supervisor (systemd, a container, a shell) notices nothing: its id stays,
+//! and a freeze lasts as long as it was asked to. The way back exists before the first step is
+//! made. For the other masters, minions and operators there is no difference to `kill -9` and to
+//! `kill -STOP`.
 
 use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
 use saltern_pubsub::signals::exec_unless_stopping;
@@ -20,7 +21,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
-/// How long the stand-in process of a simulated crash sleeps before it starts the master again, in milliseconds.
+/// How long the stand-in process of a simulated crash sleeps before it starts the master again, in
+/// milliseconds.
 pub const DOWN_VARIABLE: &str = "SALTERN_DRILL_DOWN_MS";
 
 /// Tells a process that the master whose place it takes met a full disk.
@@ -32,14 +34,15 @@ const SIGN_OF_LIFE_EVERY: Duration = Duration::from_millis(500);
 /// How long the child may take to be ready that ends a freeze.
 const CHILD_READY_WITHIN: Duration = Duration::from_secs(10);
 
-/// How often the child repeats itself: the first signal may come before the last thread has stopped.
+/// How often the child repeats itself: the first signal may come before the last thread has
+/// stopped.
 const THAW_TIMES: u32 = 3;
 
 /// Pause between two of them.
 const THAW_PAUSE: Duration = Duration::from_millis(300);
 
-/// The same program, arguments, environment and process id, in the place of this one. Returns only if that fails.
-/// A process that has received a stop signal exits instead.
+/// The same program, arguments, environment and process id, in the place of this one. Returns only
+/// if that fails. A process that has received a stop signal exits instead.
 pub fn exec_again(down: Option<Duration>) -> io::Error {
     let mut command = same_program();
     if let Some(down) = down {
@@ -59,16 +62,22 @@ pub fn same_program() -> Command {
     command
 }
 
-/// Waits for as long as a crash is to last, if this process takes the place of a master that crashed.
+/// Waits for as long as a crash is to last, if this process takes the place of a master that
+/// crashed.
 pub async fn serve_out() {
-    let Some(down_ms) = std::env::var(DOWN_VARIABLE).ok().and_then(|text| text.parse::<u64>().ok()) else { return };
+    let Some(down_ms) = std::env::var(DOWN_VARIABLE).ok().and_then(|text| text.parse::<u64>().ok())
+    else {
+        return;
+    };
     let mut left = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
     eprintln!("saltern-master: a drill has this master down for {} ms", left.as_millis());
     while left > Duration::ZERO {
         // Outside systemd this does nothing.
         let _ = sd_notify::notify(&[
             sd_notify::NotifyState::Watchdog,
-            sd_notify::NotifyState::Status("down: a drill crashed this master, it comes back by itself"),
+            sd_notify::NotifyState::Status(
+                "down: a drill crashed this master, it comes back by itself",
+            ),
         ]);
         let pause = left.min(SIGN_OF_LIFE_EVERY);
         tokio::time::sleep(pause).await;
@@ -76,7 +85,8 @@ pub async fn serve_out() {
     }
 }
 
-/// Has this process stand still for `lasts`. Returns when it goes on; an error means that it never stood still.
+/// Has this process stand still for `lasts`. Returns when it goes on; an error means that it never
+/// stood still.
 pub async fn freeze(lasts: Duration) -> io::Result<()> {
     let own = getpid();
     let mut child = tokio::process::Command::new("/proc/self/exe")
@@ -89,7 +99,9 @@ pub async fn freeze(lasts: Duration) -> io::Result<()> {
         .stdout(Stdio::piped())
         .spawn()?;
     let mut ready = [0; 1];
-    let Some(mut stdout) = child.stdout.take() else { return Err(io::Error::other("the child has no stdout")) };
+    let Some(mut stdout) = child.stdout.take() else {
+        return Err(io::Error::other("the child has no stdout"));
+    };
     let read = tokio::time::timeout(CHILD_READY_WITHIN, stdout.read_exact(&mut ready)).await;
     match read {
         Ok(Ok(_)) => {}
@@ -114,12 +126,17 @@ fn be_patient(patience: Option<Duration>) {
     let Some(patience) = patience else { return };
     let usec = cast::saturating::<u32>(patience.as_micros());
     // Outside systemd this does nothing.
-    let _ = sd_notify::notify(&[sd_notify::NotifyState::WatchdogUsec(usec), sd_notify::NotifyState::Watchdog]);
+    let _ = sd_notify::notify(&[
+        sd_notify::NotifyState::WatchdogUsec(usec),
+        sd_notify::NotifyState::Watchdog,
+    ]);
 }
 
 /// The child: tells that it is ready, waits, and has its parent go on.
 pub async fn thaw(parent: i32, after: Duration) -> io::Result<()> {
-    let Some(parent) = Pid::from_raw(parent) else { return Err(io::Error::other("0 is no process")) };
+    let Some(parent) = Pid::from_raw(parent) else {
+        return Err(io::Error::other("0 is no process"));
+    };
     let mut stdout = io::stdout();
     stdout.write_all(b".")?;
     stdout.flush()?;

@@ -1,20 +1,23 @@
 //! Wraps the transport to minions and the wall clock, so that drills can inject faults into them.
 //!
-//! A master whose minions are cut off goes on publishing into the void: frames are held as a network holds them, and when that
-//! is too long, every subscriber's right is withdrawn, as a connection that does not drain is cut.
+//! A master whose minions are cut off goes on publishing into the void: frames are held as a
+//! network holds them, and when that is too long, every subscriber's right is withdrawn, as a
+//! connection that does not drain is cut.
 
 use super::Drill;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::io::{
-    Address, Capability, Clock, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport, TransportError,
+    Address, Capability, Clock, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport,
+    TransportError,
 };
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Frames that are held for subscribers that are cut off: some minutes of keepalives, or a burst of jobs.
+/// Frames that are held for subscribers that are cut off: some minutes of keepalives, or a burst of
+/// jobs.
 const FRAMES_HELD_MAX: usize = 1024;
 
 /// A wall clock that a drill may set wrong.
@@ -36,7 +39,9 @@ impl Clock for GuardedClock {
     }
 
     fn wall_unix_micros(&self) -> u64 {
-        self.inner.wall_unix_micros().saturating_add_signed(self.drill.0.clock_offset_us.load(Ordering::Relaxed))
+        self.inner
+            .wall_unix_micros()
+            .saturating_add_signed(self.drill.0.clock_offset_us.load(Ordering::Relaxed))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Drills, the master's side: faults that an operator asks for on a real cluster, without being root, and that end by
-//! themselves.
+//! Drills, the master's side: faults that an operator asks for on a real cluster, without being
+//! root, and that end by themselves.
 //!
 //! ```text
 //!   operator ── POST /v1/drill ──▶ api ──▶ ActiveFaults (pure: one drill, its faults, their ends)
@@ -12,13 +12,15 @@
 //!        the truth             ◀── undo  ◀────┘      what a vanished coordinator would have undone for the whole cluster
 //! ```
 //!
-//! **Invariants.** Nothing happens unless the replicated setting `drills_allowed` is on and an operator who may administer asks.
-//! The API is never cut off: the coordinator can always revert. The dead-man timer runs here and needs no peer: a fault ends with its
-//! coordinator's lease or at its own time, whichever comes first. While no fault lasts, the whole of it costs one load of a
+//! **Invariants.** Nothing happens unless the replicated setting `drills_allowed` is on and an
+//! operator who may administer asks. The API is never cut off: the coordinator can always revert.
+//! The dead-man timer runs here and needs no peer: a fault ends with its coordinator's lease or at
+//! its own time, whichever comes first. While no fault lasts, the whole of it costs one load of a
 //! flag a message.
 //!
-//! **It refuses** to lose or change a message that was sent: what a cut holds back arrives when it ends, or the connection
-//! breaks, as with TCP through a network that drops packets. It never touches a file.
+//! **It refuses** to lose or change a message that was sent: what a cut holds back arrives when it
+//! ends, or the connection breaks, as with TCP through a network that drops packets. It never
+//! touches a file.
 
 pub mod active_faults;
 pub mod down;
@@ -36,16 +38,18 @@ use saltern_consensus::space::Quota;
 use saltern_wire::io::Clock;
 use saltern_wire::{MasterId, RequestId};
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How often it is looked whether something is over. A dead coordinator is missed no later than this after its lease.
+/// How often it is looked whether something is over. A dead coordinator is missed no later than
+/// this after its lease.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The request id that all masters give one write of a drill, so that it is one log entry whichever of them proposes it.
+/// The request id that all masters give one write of a drill, so that it is one log entry whichever
+/// of them proposes it.
 pub fn shared_name(parts: &[&str]) -> RequestId {
     let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 drill write");
     for part in parts {
@@ -108,14 +112,21 @@ impl Drill {
     /// Ends what is over, until `stop`.
     pub async fn follow(self, stop: CancellationToken) {
         loop {
-            let pause = if self.with(|active_faults, _| active_faults.is_idle()) { period::IDLE } else { LOOK_EVERY };
+            let pause = if self.with(|active_faults, _| active_faults.is_idle()) {
+                period::IDLE
+            } else {
+                LOOK_EVERY
+            };
             tokio::select! {
                 () = period::next(&*self.0.clock, pause) => {}
                 () = stop.cancelled() => return,
             }
             let ended = self.with(|active_faults, now| active_faults.handle_time(now));
             if ended {
-                tracing::warn!("a drill's fault was reverted here: its time is over, or its coordinator is silent");
+                tracing::warn!(
+                    "a drill's fault was reverted here: its time is over, \
+                     or its coordinator is silent"
+                );
             }
         }
     }
@@ -141,7 +152,9 @@ impl Drill {
         let result = work(&mut active_faults, self.0.clock.monotonic());
         let suffering = active_faults.suffering();
         if **self.0.shown.borrow() != suffering {
-            self.0.busy.store(!suffering.links.is_empty() || suffering.cuts_minions, Ordering::Relaxed);
+            self.0
+                .busy
+                .store(!suffering.links.is_empty() || suffering.cuts_minions, Ordering::Relaxed);
             self.0.clock_offset_us.store(suffering.clock_offset_us, Ordering::Relaxed);
             self.0.room.0.store(suffering.room_sixteenths.unwrap_or(u64::MAX), Ordering::Relaxed);
             self.0.shown.send_replace(Arc::new(suffering));
@@ -168,7 +181,12 @@ impl Drill {
         if !self.is_busy() {
             return Duration::ZERO;
         }
-        self.0.shown.borrow().links.get(&peer).map_or(Duration::ZERO, |link_faults| link_faults.delay)
+        self.0
+            .shown
+            .borrow()
+            .links
+            .get(&peer)
+            .map_or(Duration::ZERO, |link_faults| link_faults.delay)
     }
 
     fn now(&self) -> Duration {

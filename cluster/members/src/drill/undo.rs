@@ -1,13 +1,14 @@
-//! Cleans up after a drill whose coordinator is gone and has left a cluster-wide change behind: a key still rejected, a master
-//! still drained. Every master that took part undoes it.
+//! Cleans up after a drill whose coordinator is gone and has left a cluster-wide change behind: a
+//! key still rejected, a master still drained. Every master that took part undoes it.
 //!
-//! **Invariants.** Nothing is undone that is not so any more, and only what the drill named: this key, that master. All masters
-//! name their attempts alike, so that together they make one entry of the log. An attempt that fails is made again for as long as
-//! this master runs: without a quorum no master can do better.
+//! **Invariants.** Nothing is undone that is not so any more, and only what the drill named: this
+//! key, that master. All masters name their attempts alike, so that together they make one entry of
+//! the log. An attempt that fails is made again for as long as this master runs: without a quorum
+//! no master can do better.
 
 use super::{Drill, shared_name};
 use crate::membership::change::MemberAdmin;
-use saltern_consensus::handle::{ProposeRequest, Consensus};
+use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::Files;
 use saltern_store::command::{Command, KeyCommand};
@@ -57,12 +58,18 @@ pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
                 count = undos.len(),
                 "a drill's coordinator is gone: the masters undo the changes that it left"
             );
-            left.extend(undos.into_iter().map(|undo| Left { drill: drill.clone(), undo, attempts: 0 }));
+            left.extend(undos.into_iter().map(|undo| Left {
+                drill: drill.clone(),
+                undo,
+                attempts: 0,
+            }));
         }
         let Some(mut next) = left.pop_front() else { continue };
         let Some(undone) = stop.run_until_cancelled(cleanup.undo(&next)).await else { return };
         match undone {
-            Ok(()) => tracing::warn!(drill = next.drill, undo = %next.undo, "undid a change that a drill left"),
+            Ok(()) => {
+                tracing::warn!(drill = next.drill, undo = %next.undo, "undid a change that a drill left")
+            }
             Err(cause) => {
                 tracing::warn!(drill = next.drill, undo = %next.undo, cause, "not undone yet");
                 next.attempts += 1;
@@ -79,16 +86,28 @@ impl Cleanup {
             Undo::Undrain { master } => {
                 let consensus = &self.consensus;
                 let presence = &self.presence;
-                let admin = MemberAdmin { consensus, files: &self.files, presence, actor: Some(actor) };
+                let admin =
+                    MemberAdmin { consensus, files: &self.files, presence, actor: Some(actor) };
                 let change = MemberChange::Undrain;
-                let request = MemberRequest { change, master: master.clone(), master_list: None, dry_run: false };
-                admin.change(&request, left.name()).await.map(drop).map_err(|failure| failure.message)
+                let request = MemberRequest {
+                    change,
+                    master: master.clone(),
+                    master_list: None,
+                    dry_run: false,
+                };
+                admin
+                    .change(&request, left.name())
+                    .await
+                    .map(drop)
+                    .map_err(|failure| failure.message)
             }
             Undo::Accept { minion, fingerprint } => {
                 // What was decided a moment ago, at whichever master, counts.
                 self.consensus.confirm(ATTEMPT_WITHIN).await.map_err(|error| error.to_string())?;
                 let held = self.consensus.tables().key(minion);
-                if held.is_none_or(|key| key.fingerprint() != *fingerprint || key.state != KeyState::Rejected) {
+                if held.is_none_or(|key| {
+                    key.fingerprint() != *fingerprint || key.state != KeyState::Rejected
+                }) {
                     return Ok(());
                 }
                 let keys = vec![(minion.clone(), *fingerprint)];
@@ -99,7 +118,11 @@ impl Cleanup {
                     .on_behalf_of(actor)
                     .within(ATTEMPT_WITHIN);
                 let proposed = self.consensus.propose(write).await;
-                proposed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
+                proposed
+                    .map_err(|error| error.to_string())?
+                    .applied
+                    .map(drop)
+                    .map_err(|refused| refused.to_string())
             }
         }
     }

@@ -1,21 +1,25 @@
-//! Carries what an operator asks for into the truth, at whichever master was asked, and waits for the group to follow.
+//! Carries what an operator asks for into the truth, at whichever master was asked, and waits for
+//! the group to follow.
 //!
 //! ```text
 //!   confirm (ReadIndex) ─▶ plan ─▶ nothing to do: so it is · refused: why · else Directory + 1, compare and set ─▶ wait
 //! ```
 //!
-//! **Invariants.** The plan is made upon everything that is committed. A change that has been made already is answered as done,
-//! whichever request made it. Another change in between is a conflict that names both versions, and nothing is written.
+//! **Invariants.** The plan is made upon everything that is committed. A change that has been made
+//! already is answered as done, whichever request made it. Another change in between is a conflict
+//! that names both versions, and nothing is written.
 
 use super::plan::{Plan, Situation};
 use crate::master_list::{self, PlaceError};
-use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::handle::Consensus;
+use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::{Files, Survey};
 use saltern_store::command::CommandError;
 use saltern_wire::access::Actor;
-use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
+use saltern_wire::api::member::{
+    MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest,
+};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::cast;
 use saltern_wire::master::{MasterList, Role};
@@ -26,7 +30,8 @@ use std::time::Duration;
 /// How long a majority may take to say what is committed.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long the group is waited for: a client waits twelve seconds for the first byte of an answer, and asks again.
+/// How long the group is waited for: a client waits twelve seconds for the first byte of an answer,
+/// and asks again.
 const FOLLOW_WITHIN: Duration = Duration::from_secs(7);
 
 /// Pause between two looks at the group.
@@ -49,7 +54,11 @@ pub struct MemberAdmin<'a> {
 
 impl MemberAdmin<'_> {
     /// Works a change out, and makes it unless only the plan was asked for.
-    pub async fn change(&self, request: &MemberRequest, name: RequestId) -> Result<MemberAnswer, ApiError> {
+    pub async fn change(
+        &self,
+        request: &MemberRequest,
+        name: RequestId,
+    ) -> Result<MemberAnswer, ApiError> {
         self.consensus.confirm(CONFIRM_WITHIN).await?;
         let master_list = self.master_list()?;
         let plan = self.plan(&master_list, request).await?;
@@ -61,12 +70,15 @@ impl MemberAdmin<'_> {
             return Err(ApiError::new(ApiErrorCode::Conflict, cause.clone()));
         }
         let Some(next) = &plan.next else { return self.follow(plan).await };
-        if let Some((generation, version)) = request.master_list.filter(|planned| *planned != plan.view.master_list) {
+        if let Some((generation, version)) =
+            request.master_list.filter(|planned| *planned != plan.view.master_list)
+        {
             let (now_generation, now_version) = plan.view.master_list;
             let message = format!(
-                "the masters changed while you decided: your plan was made upon generation {generation}, version {version} of \
-                 the master list, now it is {now_generation}, {now_version}. Nothing was changed; look at `saltern cluster \
-                 status` and ask again"
+                "the masters changed while you decided: your plan was made upon generation \
+                 {generation}, version {version} of the master list, now it is {now_generation}, \
+                 {now_version}. Nothing was changed; \
+                 look at `saltern cluster status` and ask again"
             );
             return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
@@ -79,7 +91,11 @@ impl MemberAdmin<'_> {
         self.consensus.confirm(CONFIRM_WITHIN).await?;
         let master_list = self.master_list()?;
         let began = self.consensus.clock().monotonic();
-        let from = self.consensus.quorum().leader.ok_or_else(|| no_leader("no master leads at the moment"))?;
+        let from = self
+            .consensus
+            .quorum()
+            .leader
+            .ok_or_else(|| no_leader("no master leads at the moment"))?;
         let to = match &request.to {
             Some(wanted) => Some(self.fit_to_lead(&master_list, wanted)?),
             None => None,
@@ -92,11 +108,20 @@ impl MemberAdmin<'_> {
         let successor = if from == self.consensus.id() {
             hand_over_here(self.consensus, to).await.map_err(|cause| no_leader(&cause))?
         } else {
-            match self.consensus.mesh().ask(from, Channel::Work, &Request::HandOver { to }, LEAD_WITHIN).await {
+            match self
+                .consensus
+                .mesh()
+                .ask(from, Channel::Work, &Request::HandOver { to }, LEAD_WITHIN)
+                .await
+            {
                 Ok(Response::HandingOver(Ok(successor))) => successor,
-                Ok(Response::HandingOver(Err(cause)) | Response::Failed(cause)) => return Err(no_leader(&cause)),
+                Ok(Response::HandingOver(Err(cause)) | Response::Failed(cause)) => {
+                    return Err(no_leader(&cause));
+                }
                 Ok(_) => {
-                    return Err(no_leader("the leader answered with something else; do all masters run one version?"));
+                    return Err(no_leader(
+                        "the leader answered with something else; do all masters run one version?",
+                    ));
                 }
                 Err(error) => return Err(no_leader(&error.to_string())),
             }
@@ -107,8 +132,10 @@ impl MemberAdmin<'_> {
             }
         };
         if tokio::time::timeout(LEAD_WITHIN, led).await.is_err() {
-            let message =
-                format!("{} was asked to lead and does not yet: look at `saltern cluster status`", name(successor));
+            let message = format!(
+                "{} was asked to lead and does not yet: look at `saltern cluster status`",
+                name(successor)
+            );
             return Err(ApiError::new(ApiErrorCode::Unknown, message));
         }
         let leader = self.consensus.quorum().leader.unwrap_or(successor);
@@ -119,9 +146,14 @@ impl MemberAdmin<'_> {
 
     fn fit_to_lead(&self, master_list: &MasterList, wanted: &str) -> Result<MasterId, ApiError> {
         let record = self.situation(master_list).find(wanted).cloned();
-        let record = record.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
-        let refuse =
-            |cause: &str| Err(ApiError::new(ApiErrorCode::Conflict, format!("{} cannot lead: {cause}", record.name)));
+        let record =
+            record.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
+        let refuse = |cause: &str| {
+            Err(ApiError::new(
+                ApiErrorCode::Conflict,
+                format!("{} cannot lead: {cause}", record.name),
+            ))
+        };
         if !self.consensus.group().leader_state().voters.contains(&record.id) {
             return refuse("it does not vote. Promote it first, or choose another one");
         }
@@ -134,12 +166,18 @@ impl MemberAdmin<'_> {
         Ok(record.id)
     }
 
-    async fn plan(&self, master_list: &MasterList, request: &MemberRequest) -> Result<Plan, ApiError> {
+    async fn plan(
+        &self,
+        master_list: &MasterList,
+        request: &MemberRequest,
+    ) -> Result<Plan, ApiError> {
         let survey = self.files.survey().await;
         let mut situation = self.situation(master_list);
-        situation.lack_files = situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
+        situation.lack_files =
+            situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
         let planned = situation.plan(request.change, &request.master);
-        let mut plan = planned.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
+        let mut plan =
+            planned.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
         if request.change == MemberChange::Remove {
             protect_last_copies(&mut plan, &survey);
             let secrets = self
@@ -148,7 +186,10 @@ impl MemberAdmin<'_> {
                 .sealed_secrets()
                 .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
             let names: Vec<String> = secrets.into_iter().map(|secret| secret.record.name).collect();
-            let known = format!("it could read these secrets; give them new values afterwards: {}", names.join(", "));
+            let known = format!(
+                "it could read these secrets; give them new values afterwards: {}",
+                names.join(", ")
+            );
             plan.view.warnings.extend((!names.is_empty()).then_some(known));
         }
         Ok(plan)
@@ -157,12 +198,22 @@ impl MemberAdmin<'_> {
     fn situation<'a>(&self, master_list: &'a MasterList) -> Situation<'a> {
         let status = self.consensus.status();
         let group = self.consensus.group().leader_state();
-        let newest = status.members.iter().filter_map(|member| member.last_log).chain([status.last_log]).max();
+        let newest = status
+            .members
+            .iter()
+            .filter_map(|member| member.last_log)
+            .chain([status.last_log])
+            .max();
         let lag = |member: &saltern_consensus::handle::RaftMember| {
-            Some((member.id, newest.zip(member.last_log).map(|(newest, last)| newest.saturating_sub(last))?))
+            Some((
+                member.id,
+                newest.zip(member.last_log).map(|(newest, last)| newest.saturating_sub(last))?,
+            ))
         };
-        let minions =
-            master_list.masters.iter().filter_map(|master| Some((master.id, self.presence.sessions_of(master.id)?)));
+        let minions = master_list
+            .masters
+            .iter()
+            .filter_map(|master| Some((master.id, self.presence.sessions_of(master.id)?)));
         Situation {
             master_list,
             voters: group.voters,
@@ -176,23 +227,28 @@ impl MemberAdmin<'_> {
 
     fn master_list(&self) -> Result<MasterList, ApiError> {
         let signed = self.consensus.tables().master_list();
-        let message = "this master has not caught up with its cluster yet: try again, or ask another one";
+        let message =
+            "this master has not caught up with its cluster yet: try again, or ask another one";
         let signed = signed.ok_or_else(|| ApiError::new(ApiErrorCode::NoQuorum, message))?;
-        signed.peek().map_err(|error| ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}")))
+        signed.peek().map_err(|error| {
+            ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}"))
+        })
     }
 
     /// Puts the planned master list in place, or says who was quicker.
     async fn put(&self, next: &MasterList, name: RequestId) -> Result<(), ApiError> {
         match master_list::place(self.consensus, self.actor.clone(), next, Some(name)).await {
             Ok(()) => Ok(()),
-            // It is decided on. The leader has it signed, and the waiting operator is told what is missing.
+            // It is decided on. The leader has it signed, and the waiting operator is told what is
+            // missing.
             Err(PlaceError::Unsigned(error)) => {
                 tracing::warn!(%error, "a master list that was decided on waits to be signed");
                 Ok(())
             }
             Err(PlaceError::Refused(CommandError::Conflict(cause))) => {
                 let message = format!(
-                    "another change of the masters was made at the same moment and won; nothing of yours was done ({cause}). \
+                    "another change of the masters was made at the same moment and won; \
+                     nothing of yours was done ({cause}). \
                      Look at `saltern cluster status` and ask again"
                 );
                 Err(ApiError::new(ApiErrorCode::Conflict, message))
@@ -234,14 +290,20 @@ impl MemberAdmin<'_> {
                 })
             }
             MemberChange::Demote if !votes && !group.joint && role == Some(Role::Learner) => None,
-            MemberChange::Demote if self.consensus.quorum().leader == Some(id) => Some(format!("{name} still leads")),
+            MemberChange::Demote if self.consensus.quorum().leader == Some(id) => {
+                Some(format!("{name} still leads"))
+            }
             MemberChange::Demote => Some(format!("{name} still votes")),
-            MemberChange::Remove if master_list.master(id).is_some() => Some(format!("the master list still names {name}")),
+            MemberChange::Remove if master_list.master(id).is_some() => {
+                Some(format!("the master list still names {name}"))
+            }
             MemberChange::Remove if votes || group.learners.contains(&id) || group.joint => {
                 Some(format!("{name} is still a member of the group"))
             }
             MemberChange::Remove => self.waits_for_secret(),
-            MemberChange::Drain if self.consensus.quorum().leader == Some(id) && group.voters.len() > 1 => {
+            MemberChange::Drain
+                if self.consensus.quorum().leader == Some(id) && group.voters.len() > 1 =>
+            {
                 Some(format!("{name} still leads"))
             }
             MemberChange::Drain => match self.presence.sessions_of(id).unwrap_or(0) {
@@ -254,13 +316,17 @@ impl MemberAdmin<'_> {
 
     fn waits_for_secret(&self) -> Option<String> {
         let secrets = self.consensus.tables().secrets().ok()?;
-        (secrets.wanted > secrets.epoch)
-            .then(|| format!("the state secret {} is not in force yet, {} is", secrets.wanted, secrets.epoch))
+        (secrets.wanted > secrets.epoch).then(|| {
+            format!("the state secret {} is not in force yet, {} is", secrets.wanted, secrets.epoch)
+        })
     }
 }
 
 /// Hands leadership over at the leader. Gives who is going to lead.
-pub async fn hand_over_here(consensus: &Consensus, to: Option<MasterId>) -> Result<MasterId, String> {
+pub async fn hand_over_here(
+    consensus: &Consensus,
+    to: Option<MasterId>,
+) -> Result<MasterId, String> {
     if !consensus.group().leader_state().is_self {
         return Err("this master does not lead (any more): try again".into());
     }
@@ -275,7 +341,8 @@ fn no_leader(cause: &str) -> ApiError {
     ApiError::new(ApiErrorCode::Conflict, format!("leadership was not handed over: {cause}"))
 }
 
-/// A master that does not answer may have the revisions that all others lack. Its removal waits while one of them is current.
+/// A master that does not answer may have the revisions that all others lack. Its removal waits
+/// while one of them is current.
 fn protect_last_copies(plan: &mut Plan, survey: &Survey) {
     let view = &mut plan.view;
     let lost = survey.lost_revisions();
@@ -286,13 +353,15 @@ fn protect_last_copies(plan: &mut Plan, survey: &Survey) {
     let name = &view.name;
     if environments.is_empty() {
         view.warnings.push(format!(
-            "{name} may have the last copy of {lost} earlier revisions of files or pillar: bring it back first if you can"
+            "{name} may have the last copy of {lost} earlier revisions of files or pillar: \
+             bring it back first if you can"
         ));
         return;
     }
     view.refused = Some(format!(
-        "{name} may have the last copy of the current revision of {}. Bring it back first, push those files again, or give \
-         them up with `saltern files remove`",
+        "{name} may have the last copy of the current revision of {}. \
+         Bring it back first, push those files again, or give them up with `saltern files \
+         remove`",
         environments.join(", ")
     ));
     view.steps.clear();

@@ -1,19 +1,23 @@
-//! How a master leaves without interrupting service: its minions are asked to move, one after the other.
+//! How a master leaves without interrupting service: its minions are asked to move, one after the
+//! other.
 //!
-//! There are two cases. A master whose master list entry says *draining* moves its minions over `drain_spread_ms` and goes on as a
-//! member ([`follow`]); one that was asked to end moves them within about a second ([`leave`]), hands leadership over, and waits for
-//! the proposals that callers wait for. A minion that is asked to move attaches to another master and asks again
-//! there for whatever had no answer; its jobs run in processes of their own and hear nothing.
+//! There are two cases. A master whose master list entry says *draining* moves its minions over
+//! `drain_spread_ms` and goes on as a member ([`follow`]); one that was asked to end moves them
+//! within about a second ([`leave`]), hands leadership over, and waits for the proposals that
+//! callers wait for. A minion that is asked to move attaches to another master and asks again there
+//! for whatever had no answer; its jobs run in processes of their own and hear nothing.
 //!
-//! An accepted minion is asked to *move*: it reaches the other master before it leaves this one, and stays if it
-//! reaches none. One that still waits for acceptance is sent away, and finds another master by itself.
+//! An accepted minion is asked to *move*: it reaches the other master before it leaves this one,
+//! and stays if it reaches none. One that still waits for acceptance is sent away, and finds
+//! another master by itself.
 //!
-//! **Invariants.** A minion is asked once, and left alone for a while if it is still, or again, here: it knows no other master
-//! that it reaches. No minion is asked while no other master answers. A small fleet moves in less than the full time.
+//! **Invariants.** A minion is asked once, and left alone for a while if it is still, or again,
+//! here: it knows no other master that it reaches. No minion is asked while no other master
+//! answers. A small fleet moves in less than the full time.
 
 use super::reconcile::{View, successor};
-use saltern_consensus::period;
 use saltern_consensus::handle::Consensus;
+use saltern_consensus::period;
 use saltern_delivery::sessions::Sessions;
 use saltern_delivery::sessions::roster::SessionId;
 use saltern_wire::LogicalTime;
@@ -27,11 +31,12 @@ use tokio_util::sync::CancellationToken;
 /// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a minion that was asked to move stays away, in milliseconds; then it may come back if it finds no other master.
+/// How long a minion that was asked to move stays away, in milliseconds; then it may come back if
+/// it finds no other master.
 const STAY_AWAY_MS: u64 = 10_000;
 
-/// Time for each minion of a drain, until all of them together take as long as `drain_spread_ms` says: a thousand minions and
-/// more take that, ten a third of a second.
+/// Time for each minion of a drain, until all of them together take as long as `drain_spread_ms`
+/// says: a thousand minions and more take that, ten a third of a second.
 const SPREAD_PER_MINION: Duration = Duration::from_millis(30);
 
 /// How long a minion may take to move, in milliseconds.
@@ -43,8 +48,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(15);
 /// How long a master that ends waits for minions that are on their way.
 const MOVED_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long a minion that came meanwhile is left alone: one that reaches no other master works here for as long. Most of them had not
-/// heard of the drain yet, and are what the end of it waits for.
+/// How long a minion that came meanwhile is left alone: one that reaches no other master works here
+/// for as long. Most of them had not heard of the drain yet, and are what the end of it waits for.
 const CAME_BACK: Duration = Duration::from_secs(15);
 
 /// How long a master that ends takes for its minions: a millisecond each, and not more than this.
@@ -61,7 +66,8 @@ pub fn share(all: usize, elapsed: Duration, spread: Duration) -> usize {
     if elapsed >= spread {
         return all;
     }
-    let asked = (all as u128).saturating_mul(elapsed.as_millis()).div_ceil(spread.as_millis().max(1));
+    let asked =
+        (all as u128).saturating_mul(elapsed.as_millis()).div_ceil(spread.as_millis().max(1));
     usize::try_from(asked).unwrap_or(all).min(all)
 }
 
@@ -92,8 +98,9 @@ impl Asking {
         Self { began, asked: BTreeMap::new(), reason }
     }
 
-    /// Asks up to `due` minions to move: those who were here before it began, and those who came back and have been here for
-    /// long. Sessions that wait end: their minions let them wait elsewhere.
+    /// Asks up to `due` minions to move: those who were here before it began, and those who came
+    /// back and have been here for long. Sessions that wait end: their minions let them wait
+    /// elsewhere.
     fn ask(&mut self, sessions: &Sessions, due: usize, time: LogicalTime, now: Duration) -> usize {
         if due == 0 {
             return 0;
@@ -103,7 +110,9 @@ impl Asking {
         let to_move = |since: LogicalTime| since <= began || time.since(since) >= CAME_BACK;
         self.asked.retain(|_, at| now.saturating_sub(*at) < ASK_AGAIN);
         let mut count = 0;
-        for session in all.iter().filter(|session| !session.send_queue.is_ended() && to_move(session.since)) {
+        for session in
+            all.iter().filter(|session| !session.send_queue.is_ended() && to_move(session.since))
+        {
             if count == due {
                 break;
             }
@@ -112,10 +121,15 @@ impl Asking {
             }
             if session.seat.is_some() {
                 self.asked.insert(session.id, now);
-                let wish = ToMinion::Move { to: None, reason: MoveReason::Drain, within_ms: MOVE_WITHIN_MS };
+                let wish = ToMinion::Move {
+                    to: None,
+                    reason: MoveReason::Drain,
+                    within_ms: MOVE_WITHIN_MS,
+                };
                 session.send_queue.push(Arc::new(wish));
             } else {
-                let bye = ToMinion::Bye { reason: self.reason.into(), retry_after_ms: STAY_AWAY_MS };
+                let bye =
+                    ToMinion::Bye { reason: self.reason.into(), retry_after_ms: STAY_AWAY_MS };
                 session.send_queue.end(vec![bye]);
             }
             count += 1;
@@ -145,10 +159,17 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
         let drain = drain.get_or_insert_with(|| {
             let all = sessions.roster().list().len();
             tracing::info!(minions = all, "this master is draining: its minions are asked to move");
-            Drain { since: now, all, count: 0, asking: Asking::new(consensus.now(), "this master is draining") }
+            Drain {
+                since: now,
+                all,
+                count: 0,
+                asking: Asking::new(consensus.now(), "this master is draining"),
+            }
         });
-        let spread = spread(drain.all, Duration::from_millis(consensus.tables().settings().drain_spread_ms));
-        let due = share(drain.all, now.saturating_sub(drain.since), spread).saturating_sub(drain.count);
+        let spread =
+            spread(drain.all, Duration::from_millis(consensus.tables().settings().drain_spread_ms));
+        let due =
+            share(drain.all, now.saturating_sub(drain.since), spread).saturating_sub(drain.count);
         drain.count += drain.asking.ask(&sessions, due, consensus.now(), now);
         if drain.count >= drain.all {
             // Those who attached meanwhile are few; they are asked once their time here is over.
@@ -157,8 +178,9 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
     }
 }
 
-/// Makes this master ready to end: another one leads, its minions are elsewhere, and every pending write has an answer. Each
-/// under a bound: what is not done by then is what a crash would leave, which is safe.
+/// Makes this master ready to end: another one leads, its minions are elsewhere, and every pending
+/// write has an answer. Each under a bound: what is not done by then is what a crash would leave,
+/// which is safe.
 pub async fn leave(consensus: &Consensus, sessions: &Sessions) {
     sessions.close();
     tokio::join!(hand_over(consensus), move_all(consensus, sessions));
@@ -168,7 +190,10 @@ pub async fn leave(consensus: &Consensus, sessions: &Sessions) {
         }
     };
     if tokio::time::timeout(FINISH_WITHIN, finished).await.is_err() {
-        tracing::warn!(under_way = consensus.under_way(), "some writes are still under way; ending anyway");
+        tracing::warn!(
+            under_way = consensus.under_way(),
+            "some writes are still under way; ending anyway"
+        );
     }
 }
 
@@ -193,7 +218,10 @@ async fn hand_over(consensus: &Consensus) {
             }
         }
         None => {
-            tracing::warn!("no other voter keeps up and answers: the others elect a leader after this one has ended")
+            tracing::warn!(
+                "no other voter keeps up and answers: the others elect a leader after this one has \
+                 ended"
+            )
         }
     }
 }
@@ -237,7 +265,10 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
         }
     };
     if tokio::time::timeout(MOVED_WITHIN, moved).await.is_err() {
-        tracing::warn!(minions = sessions.roster().counts().accepted, "some minions have not moved yet; ending anyway");
+        tracing::warn!(
+            minions = sessions.roster().counts().accepted,
+            "some minions have not moved yet; ending anyway"
+        );
     }
 }
 
@@ -248,7 +279,8 @@ mod tests {
     #[test]
     fn few_minions_do_not_take_the_time_of_many() {
         let most = Duration::from_secs(30);
-        let spreads: Vec<u128> = [0, 10, 999, 1_000, 20_000].map(|all| spread(all, most).as_millis()).into();
+        let spreads: Vec<u128> =
+            [0, 10, 999, 1_000, 20_000].map(|all| spread(all, most).as_millis()).into();
         assert_eq!(spreads, [0, 300, 29_970, 30_000, 30_000]);
     }
 

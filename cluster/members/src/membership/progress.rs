@@ -1,4 +1,5 @@
-//! What a master that has joined says in its log until it has caught up: how far it is, and about how long it will take.
+//! What a master that has joined says in its log until it has caught up: how far it is, and about
+//! how long it will take.
 
 use super::LAG_MAX;
 use saltern_consensus::handle::Consensus;
@@ -69,8 +70,15 @@ pub async fn tell(consensus: Consensus) {
             let left_s = progress.left(target).map(|left| left.as_secs());
             tracing::info!(applied = group.applied, of = target, percent, left_s, "catching up");
         }
-        if missing <= LAG_MAX && group.learners.contains(&consensus.id()) && !std::mem::replace(&mut told, true) {
-            tracing::info!(applied = group.applied, of = target, "caught up; the leader gives a vote if there is room");
+        if missing <= LAG_MAX
+            && group.learners.contains(&consensus.id())
+            && !std::mem::replace(&mut told, true)
+        {
+            tracing::info!(
+                applied = group.applied,
+                of = target,
+                "caught up; the leader gives a vote if there is room"
+            );
         }
         if told && consensus.wanted_role() == Some(Role::Learner) {
             return;

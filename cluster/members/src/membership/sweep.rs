@@ -1,6 +1,7 @@
 //! The leader's sweep over the members: one look, one step, and again.
 //!
-//! A step that fails, or is taken by a leader that was deposed meanwhile, is taken again by the next sweep.
+//! A step that fails, or is taken by a leader that was deposed meanwhile, is taken again by the
+//! next sweep.
 
 use super::absence::{Absences, replacement};
 use super::reconcile::{self, Step, View};
@@ -9,12 +10,12 @@ use crate::master_list;
 use crate::membership::leads;
 use crate::regions::duty::may_vote;
 use saltern_consensus::ca::{sharing, signing};
+use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request};
 use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::LeaderState;
 use saltern_consensus::space::{DiskSpace, Level};
-use saltern_consensus::handle::Consensus;
 use saltern_fileserver::Files;
 use saltern_wire::MasterId;
 use saltern_wire::master::{MasterList, MasterState, majority};
@@ -84,11 +85,22 @@ impl Look {
     }
 
     fn view(&self, own: MasterId) -> View<'_> {
-        View { own, master_list: &self.master_list, group: &self.group, reachable: &self.reachable, far: &self.far }
+        View {
+            own,
+            master_list: &self.master_list,
+            group: &self.group,
+            reachable: &self.reachable,
+            far: &self.far,
+        }
     }
 }
 
-async fn sweep(consensus: &Consensus, files: &Files, credentials: &Credentials, absences: &mut Absences) -> Result<(), String> {
+async fn sweep(
+    consensus: &Consensus,
+    files: &Files,
+    credentials: &Credentials,
+    absences: &mut Absences,
+) -> Result<(), String> {
     let Some(mut look) = Look::at(consensus)? else { return Ok(()) };
     let now = consensus.clock().monotonic();
     absences.handle_look(&look.group.voters, &look.reachable, now);
@@ -104,24 +116,30 @@ async fn sweep(consensus: &Consensus, files: &Files, credentials: &Credentials, 
         return take(consensus, files, step).await;
     }
     let mut replaced = Ok(());
-    if let Some((next, told)) = replacement(&look.view(consensus.id()), &consensus.tables().settings(), absences, now) {
+    if let Some((next, told)) =
+        replacement(&look.view(consensus.id()), &consensus.tables().settings(), absences, now)
+    {
         let lost = files.survey().await.lost_environments().join(", ");
         if lost.is_empty() {
             tracing::warn!("{told}");
             return put(consensus, &next).await;
         }
         replaced = Err(format!(
-            "an absent voter is not replaced while it may have the last copy of {lost}: bring it back, or push those files again"
+            "an absent voter is not replaced while it may have the last copy of {lost}: \
+             bring it back, or push those files again"
         ));
     }
     // A replacement or a sharing that has to wait does not hold up a new state secret.
-    let shared = sharing::share_among(consensus, &look.group.voters).await.map_err(|error| error.to_string());
+    let shared = sharing::share_among(consensus, &look.group.voters)
+        .await
+        .map_err(|error| error.to_string());
     secrets::rotate_if_wanted(consensus, credentials).await.and(replaced).and(shared)
 }
 
-/// Takes a step. What takes something from a master is decided anew upon everything that is committed: a new leader that has
-/// not yet applied what it holds would throw out a master that has just come in. And before the voters change, those who would
-/// vote are asked at that moment: the last probe may have been answered by one that has died since.
+/// Takes a step. What takes something from a master is decided anew upon everything that is
+/// committed: a new leader that has not yet applied what it holds would throw out a master that has
+/// just come in. And before the voters change, those who would vote are asked at that moment: the
+/// last probe may have been answered by one that has died since.
 async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), String> {
     let group = consensus.group();
     let told = |error: saltern_consensus::raft::GroupError| error.to_string();
@@ -181,15 +199,24 @@ async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), St
 /// Who of `masters` answers now; this one does.
 async fn awake(consensus: &Consensus, masters: &BTreeSet<MasterId>) -> BTreeSet<MasterId> {
     let ask = async |id: MasterId| {
-        let is_awake =
-            id == consensus.id() || consensus.mesh().ask(id, Channel::Control, &Request::Probe, AWAKE_WITHIN).await.is_ok();
+        let is_awake = id == consensus.id()
+            || consensus
+                .mesh()
+                .ask(id, Channel::Control, &Request::Probe, AWAKE_WITHIN)
+                .await
+                .is_ok();
         is_awake.then_some(id)
     };
-    futures::future::join_all(masters.iter().copied().map(ask)).await.into_iter().flatten().collect()
+    futures::future::join_all(masters.iter().copied().map(ask))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
-/// Shares the CA's key out among those who are about to vote, unless more of them would have to sign than now. Then it is shared out
-/// once they vote: at no moment may a majority of the voters be there that cannot sign.
+/// Shares the CA's key out among those who are about to vote, unless more of them would have to
+/// sign than now. Then it is shared out once they vote: at no moment may a majority of the voters
+/// be there that cannot sign.
 async fn share_before(consensus: &Consensus, after: &BTreeSet<MasterId>) -> Result<(), String> {
     let custody = signing::custody(consensus).map_err(|error| error.to_string())?;
     if majority(after.len()) > usize::from(custody.holders.threshold) {
@@ -203,17 +230,29 @@ async fn put(consensus: &Consensus, next: &MasterList) -> Result<(), String> {
     master_list::place(consensus, None, next, None).await.map_err(|error| error.to_string())
 }
 
-/// A leader whose disk runs out of room hands its duty to the voter with the most, once per look at the disks.
+/// A leader whose disk runs out of room hands its duty to the voter with the most, once per look at
+/// the disks.
 async fn relieve(consensus: &Consensus) {
     let own = consensus.space().room();
     if own.level() == Level::Normal {
         return;
     }
     let group = consensus.group().leader_state();
-    let keeps_up =
-        |id: &MasterId| group.matched.get(id).copied().flatten().is_some_and(|index| index + LAG_MAX >= group.last_log);
-    let rooms = group.voters.iter().filter(|id| keeps_up(id)).filter_map(|id| consensus.room_of(*id));
-    let Some(successor) = rooms.filter(|room| room.level() < own.level()).min_by_key(DiskSpace::level) else { return };
+    let keeps_up = |id: &MasterId| {
+        group
+            .matched
+            .get(id)
+            .copied()
+            .flatten()
+            .is_some_and(|index| index + LAG_MAX >= group.last_log)
+    };
+    let rooms =
+        group.voters.iter().filter(|id| keeps_up(id)).filter_map(|id| consensus.room_of(*id));
+    let Some(successor) =
+        rooms.filter(|room| room.level() < own.level()).min_by_key(DiskSpace::level)
+    else {
+        return;
+    };
     tracing::warn!(successor = successor.name, reason = %own, "handing leadership over");
     if let Err(error) = consensus.group().transfer(successor.master).await {
         tracing::warn!(%error, "leadership was not handed over; trying again");

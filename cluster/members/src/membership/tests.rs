@@ -4,7 +4,7 @@ use saltern_consensus::raft::LeaderState;
 use saltern_consensus::replica::memory::certificate;
 use saltern_wire::MasterId;
 use saltern_wire::io::Address;
-use saltern_wire::master::{MasterList, Endpoints, MasterRecord, MasterState, Role};
+use saltern_wire::master::{Endpoints, MasterList, MasterRecord, MasterState, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn ids(ids: &[u64]) -> BTreeSet<MasterId> {
@@ -19,7 +19,12 @@ pub(super) fn master_list(voters: &[u64], learners: &[u64]) -> MasterList {
             id: MasterId(id),
             name: format!("m{id}"),
             state: MasterState::Active,
-            endpoints: Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) },
+            endpoints: Endpoints {
+                fanout: at(4505),
+                session: at(4506),
+                mesh: at(4510),
+                api: at(4511),
+            },
             region: "eu".into(),
             zone: "a".into(),
             weight: 100,
@@ -29,7 +34,8 @@ pub(super) fn master_list(voters: &[u64], learners: &[u64]) -> MasterList {
         }
     };
     let voters = voters.iter().map(|id| record(*id, Role::Voter));
-    let mut masters: Vec<_> = voters.chain(learners.iter().map(|id| record(*id, Role::Learner))).collect();
+    let mut masters: Vec<_> =
+        voters.chain(learners.iter().map(|id| record(*id, Role::Learner))).collect();
     masters.sort_by_key(|master| master.id);
     MasterList {
         cluster: saltern_consensus::replica::memory::CLUSTER,

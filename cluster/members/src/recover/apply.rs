@@ -7,9 +7,10 @@
 //!      ─▶ credentials ─▶ `run`: elects itself, applies everything, serves
 //! ```
 //!
-//! **Invariants.** Until the two entries are durable nothing has changed but a scratch directory; from then on the directory can only
-//! become the recovered master, and the same command finishes what was interrupted. The scratch copy is what decides, so that
-//! a master list or a generation that is in the log and not yet in the tables counts.
+//! **Invariants.** Until the two entries are durable nothing has changed but a scratch directory;
+//! from then on the directory can only become the recovered master, and the same command finishes
+//! what was interrupted. The scratch copy is what decides, so that a master list or a generation
+//! that is in the log and not yet in the tables counts.
 
 use super::plan::open;
 use super::{RecoverError, trial};
@@ -44,7 +45,8 @@ pub struct Recovered {
     pub master: MasterId,
     /// Its name.
     pub name: String,
-    /// The last entry that was kept; `None` if an earlier run had done it all but for the last step.
+    /// The last entry that was kept; `None` if an earlier run had done it all but for the last
+    /// step.
     pub kept: Option<u64>,
     /// What became of files and pillar.
     pub files: Losses,
@@ -58,23 +60,29 @@ impl fmt::Display for Recovered {
         writeln!(f, "master          {} ({}), the only voter", self.name, self.master)?;
         match self.kept {
             Some(kept) => writeln!(f, "kept            every entry up to {kept}")?,
-            None => {
-                writeln!(f, "kept            what an earlier run of this command kept; it was interrupted at its end")?
-            }
+            None => writeln!(
+                f,
+                "kept            what an earlier run of this command kept; \
+                 it was interrupted at its end"
+            )?,
         }
         write!(f, "{}", self.files)?;
-        writeln!(f, "data directory     {}", self.data_dir.display())?;
+        writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
         writeln!(f, "Minions come back by themselves. Start it with the same configuration:")?;
         writeln!(f, "    saltern-master run")?;
-        writeln!(f, "Then let the others join, with empty data directories; under their old ids they are refused:")?;
+        writeln!(
+            f,
+            "Then let the others join, with empty data directories; \
+             under their old ids they are refused:"
+        )?;
         writeln!(f, "    saltern cluster join-token      # here; prints a token")?;
         write!(f, "    saltern-master join             # there; it asks for the token")
     }
 }
 
-/// Carries the truth of this directory on alone. `confirm` is the cluster that the operator means, `root_key` all of its CA's key.
-/// `copies` are other survivors' directories of repositories.
+/// Carries the truth of this directory on alone. `confirm` is the cluster that the operator means,
+/// `root_key` all of its CA's key. `copies` are other survivors' directories of repositories.
 pub fn apply(
     config: &Config,
     confirm: ClusterId,
@@ -99,7 +107,8 @@ pub fn apply(
     if alone && held >= master_list.generation {
         return Err(RecoverError::Alone);
     }
-    // Alone under an older certificate: an earlier run wrote the log and was interrupted before the credentials.
+    // Alone under an older certificate: an earlier run wrote the log and was interrupted before the
+    // credentials.
     let generation = if alone { master_list.generation } else { master_list.generation + 1 };
     let state_secret = state_secret_of(&root_key, credentials.cluster, generation);
     let new_cluster = NewCluster {
@@ -120,22 +129,39 @@ pub fn apply(
     let (next, proposal) = new_cluster.prepare(config, entropy)?;
     let files = files.gather(&config.data_dir, copies)?;
     if !alone {
-        force_new_cluster::carry_on(&stores.log, &stores.state, next.master, &next.endpoints.mesh, files.entries(proposal))?;
+        force_new_cluster::carry_on(
+            &stores.log,
+            &stores.state,
+            next.master,
+            &next.endpoints.mesh,
+            files.entries(proposal),
+        )?;
     }
     drop(stores);
-    // Without the secrets of rotations that were cut short: the lost masters hold them too, and the next rotation would take one.
+    // Without the secrets of rotations that were cut short: the lost masters hold them too, and the
+    // next rotation would take one.
     let ring = next.ring.store(disk, &config.data_dir);
     ring.map_err(|source| CredentialsError::Io { path: config.data_dir.join(RING_FILE), source })?;
     next.store(disk, &config.data_dir)?;
     let kept = (!alone).then_some(extent.last);
     let Credentials { cluster, master, name, .. } = next;
-    Ok(Recovered { cluster, generation, master, name, kept, files, data_dir: config.data_dir.clone() })
+    Ok(Recovered {
+        cluster,
+        generation,
+        master,
+        name,
+        kept,
+        files,
+        data_dir: config.data_dir.clone(),
+    })
 }
 
-/// A state secret that the disks of the lost masters do not hold. It is derived and not drawn, so that a run which finishes an
-/// interrupted one comes to the secret whose check is in the log already.
+/// A state secret that the disks of the lost masters do not hold. It is derived and not drawn, so
+/// that a run which finishes an interrupted one comes to the secret whose check is in the log
+/// already.
 fn state_secret_of(root_key: &Share, cluster: ClusterId, generation: u64) -> Zeroizing<[u8; 32]> {
-    let purpose = format!("saltern state secret of {cluster} after the recovery to generation {generation}");
+    let purpose =
+        format!("saltern state secret of {cluster} after the recovery to generation {generation}");
     Zeroizing::new(blake3::keyed_hash(&root_key.to_bytes(), purpose.as_bytes()).into())
 }
 
@@ -148,7 +174,11 @@ struct Tried {
     secrets: Vec<saltern_store::pillar::SealedSecret>,
 }
 
-fn try_out(config: &Config, engine: &Arc<dyn Engine>, stores: &Stores<StoredEntry>) -> Result<Tried, RecoverError> {
+fn try_out(
+    config: &Config,
+    engine: &Arc<dyn Engine>,
+    stores: &Stores<StoredEntry>,
+) -> Result<Tried, RecoverError> {
     trial::read(&config.data_dir, engine, stores, tried)?
 }
 
@@ -157,11 +187,14 @@ fn tried(copy: &Tables) -> Result<Tried, RecoverError> {
     let master_list = copy.master_list();
     let custody = copy.ca_custody()?;
     let secrets = copy.sealed_secrets()?;
-    let (Some(ca), Some(master_list), Some(custody)) = (ca, master_list, custody) else { return Err(RecoverError::Empty) };
-    let corrupt = |error: saltern_wire::crypto::SignatureError| saltern_store::StoreError::Corrupt {
-        what: "the master list".into(),
-        cause: error.to_string(),
+    let (Some(ca), Some(master_list), Some(custody)) = (ca, master_list, custody) else {
+        return Err(RecoverError::Empty);
     };
+    let corrupt =
+        |error: saltern_wire::crypto::SignatureError| saltern_store::StoreError::Corrupt {
+            what: "the master list".into(),
+            cause: error.to_string(),
+        };
     let master_list = master_list.verify(&ca.public_key).map_err(corrupt)?.into_inner();
     Ok(Tried { ca, master_list, custody, secrets, files: Wanted::of(copy) })
 }

@@ -1,5 +1,5 @@
-//! What survivors hold, and what follows from it. Reading is separate from judging: [`report`] looks at one disk, [`Plan`] is
-//! a pure function of reports.
+//! What survivors hold, and what follows from it. Reading is separate from judging: [`report`]
+//! looks at one disk, [`Plan`] is a pure function of reports.
 
 use super::revisions::Holdings;
 use super::{RecoverError, trial};
@@ -49,10 +49,17 @@ pub struct Report {
 }
 
 /// Looks at the disk of a master that does not run.
-pub fn report(config: &Config, engine: &Arc<dyn Engine>, disk: &dyn Disk) -> Result<Report, RecoverError> {
+pub fn report(
+    config: &Config,
+    engine: &Arc<dyn Engine>,
+    disk: &dyn Disk,
+) -> Result<Report, RecoverError> {
     let (credentials, stores) = open(config, engine, disk)?;
     let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
-    let master_list = credentials.master_list.verify(&credentials.ca).map(saltern_wire::crypto::Verified::into_inner);
+    let master_list = credentials
+        .master_list
+        .verify(&credentials.ca)
+        .map(saltern_wire::crypto::Verified::into_inner);
     let mut known = master_list.ok();
     if let Some(held) = stores.state.master_list().and_then(|signed| signed.peek().ok())
         && known.as_ref().is_none_or(|known| held.replaces(known))
@@ -92,13 +99,16 @@ pub(super) fn open(
 ) -> Result<(Credentials, Stores<StoredEntry>), RecoverError> {
     let dir = &config.data_dir;
     let credentials = Credentials::load(disk, dir)?;
-    let file =
-        |source| RecoverError::File { path: dir.join(saltern_consensus::quarantine::QUARANTINE_FILE), source };
+    let file = |source| RecoverError::File {
+        path: dir.join(saltern_consensus::quarantine::QUARANTINE_FILE),
+        source,
+    };
     if let Some(quarantine) = Quarantine::read(disk, dir).map_err(file)? {
         return Err(RecoverError::Quarantined { cause: quarantine.cause });
     }
     let stores = Stores::open(Arc::clone(engine), dir, FlushBy::Thread)?;
-    // A snapshot that was received and not installed when the machine died: a start would go on from it.
+    // A snapshot that was received and not installed when the machine died: a start would go on
+    // from it.
     if let Some(snapshot) = stores.snapshots.current()
         && snapshot.manifest.applied > stores.state.applied_index()
     {
@@ -114,7 +124,8 @@ impl Report {
             text: text.chars().take(80).collect(),
             cause: error.to_string(),
         };
-        serde_json::from_str(text.trim().strip_prefix("report").unwrap_or(text).trim()).map_err(refuse)
+        serde_json::from_str(text.trim().strip_prefix("report").unwrap_or(text).trim())
+            .map_err(refuse)
     }
 
     /// The line to carry to the others.
@@ -140,7 +151,11 @@ impl fmt::Display for Report {
             "{} (master {}) of the cluster {}, generation {}",
             self.name, self.master, self.cluster, self.generation
         )?;
-        writeln!(f, "  last entry       {}, of term {}, made at {}", self.last, self.last_term, self.last_time)?;
+        writeln!(
+            f,
+            "  last entry       {}, of term {}, made at {}",
+            self.last, self.last_term, self.last_time
+        )?;
         writeln!(f, "  known committed  {}", self.committed)?;
         writeln!(f, "  in the tables    {}", self.applied)?;
         writeln!(f, "  voters           {}", list(&self.voters))?;
@@ -175,21 +190,37 @@ impl Plan {
         Ok(Self { survivors: reports, missing, majority })
     }
 
-    /// Whether the survivors are a majority: then nothing is lost, and nothing needs to be recovered.
+    /// Whether the survivors are a majority: then nothing is lost, and nothing needs to be
+    /// recovered.
     pub fn is_majority(&self) -> bool {
-        self.survivors.first().is_some_and(|best| best.voters.len() - self.missing.len() >= self.majority)
+        self.survivors
+            .first()
+            .is_some_and(|best| best.voters.len() - self.missing.len() >= self.majority)
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(best) = self.survivors.first() else { return Ok(()) };
-        let missing: Vec<_> = self.missing.iter().map(|(id, name)| format!("{name} ({id})")).collect();
+        let missing: Vec<_> =
+            self.missing.iter().map(|(id, name)| format!("{name} ({id})")).collect();
         let here = best.voters.len() - self.missing.len();
-        writeln!(f, "survivors   {here} of {} voters are here, {} make a majority", best.voters.len(), self.majority)?;
+        writeln!(
+            f,
+            "survivors   {here} of {} voters are here, {} make a majority",
+            best.voters.len(),
+            self.majority
+        )?;
         if self.is_majority() {
-            writeln!(f, "not needed  they elect a leader by themselves: start them with `saltern-master run`")?;
-            return write!(f, "            an operator can later remove the masters that are lost for good");
+            writeln!(
+                f,
+                "not needed  they elect a leader by themselves: \
+                 start them with `saltern-master run`"
+            )?;
+            return write!(
+                f,
+                "            an operator can later remove the masters that are lost for good"
+            );
         }
         let name = &best.name;
         let last = best.last;
@@ -197,47 +228,60 @@ impl fmt::Display for Plan {
         writeln!(f, "choose      {name}: no other survivor named here holds a newer log")?;
         writeln!(
             f,
-            "kept        every entry up to {last} (of {time}): keys, jobs, returns and mine values as of then"
+            "kept        every entry up to {last} (of {time}): keys, jobs, \
+             returns and mine values as of then"
         )?;
         if last > best.committed {
             writeln!(
                 f,
-                "brought back  entries {} to {last} are on its disk and not known to be committed: they are kept, because \
-                 some may have been acknowledged",
+                "brought back  entries {} to {last} are on its disk and not known to be committed: \
+                 they are kept, because some may have been acknowledged",
                 best.committed + 1
             )?;
         }
-        let others: Vec<_> = self.survivors[1..].iter().map(|other| (other.name.as_str(), &other.files)).collect();
+        let others: Vec<_> =
+            self.survivors[1..].iter().map(|other| (other.name.as_str(), &other.files)).collect();
         best.files.tell(&others, f)?;
         for other in &self.survivors[1..] {
-            let lacks = if other.last > last { format!("entries behind {last}") } else { "nothing".into() };
+            let lacks =
+                if other.last > last { format!("entries behind {last}") } else { "nothing".into() };
             writeln!(
                 f,
-                "given up    {} holds {lacks} that {name} lacks; it joins again with an empty directory",
+                "given up    {} holds {lacks} that {name} lacks; \
+                 it joins again with an empty directory",
                 other.name
             )?;
         }
         writeln!(
             f,
-            "not known   what {} acknowledged among themselves beyond entry {last}, after {time}, is lost; no survivor can \
-             say how much it is. If {name} was in contact with its leader until the others died, it is at most what was on \
-             its way at that moment; if it was cut off before, it is everything since",
+            "not known   what {} acknowledged among themselves beyond entry {last}, after {time}, \
+             is lost; no survivor can say how much it is. \
+             If {name} was in contact with its leader until the others died, \
+             it is at most what was on its way at that moment; \
+             if it was cut off before, it is everything since",
             missing.join(" and ")
         )?;
-        writeln!(f, "cancelled   jobs that are open in it: no minion may run what a lost master signed")?;
         writeln!(
             f,
-            "fenced      generation {}: minions that have seen it obey no master of an older one, and {} are refused if \
-             they come back",
+            "cancelled   jobs that are open in it: no minion may run what a lost master signed"
+        )?;
+        writeln!(
+            f,
+            "fenced      generation {}: minions that have seen it obey no master of an older one, \
+             and {} are refused if they come back",
             best.generation + 1,
             missing.join(" and ")
         )?;
         writeln!(
             f,
-            "before      make sure that {} are gone for good: if a majority of them runs on somewhere,",
+            "before      make sure that {} are gone for good: \
+             if a majority of them runs on somewhere,",
             missing.join(" and ")
         )?;
-        writeln!(f, "            minions that have not heard of the new generation still obey them")?;
+        writeln!(
+            f,
+            "            minions that have not heard of the new generation still obey them"
+        )?;
         write!(f, "next        on {name}: saltern-master recover apply --confirm {}", best.cluster)
     }
 }

@@ -30,7 +30,9 @@ impl Holdings {
             holdings.whole.entry(*tree).or_default().insert(commit.short());
         }
         for record in &wanted.environments {
-            let lacking = record.revisions().filter(|revision| !whole.contains(&(record.tree, revision.commit)));
+            let lacking = record
+                .revisions()
+                .filter(|revision| !whole.contains(&(record.tree, revision.commit)));
             holdings.lacking.extend(lacking.map(|revision| Lacking {
                 tree: record.tree,
                 environment: record.name.to_string(),
@@ -41,20 +43,28 @@ impl Holdings {
         holdings
     }
 
-    /// One line for each revision that this survivor lacks. `others` are the other survivors, by name.
+    /// One line for each revision that this survivor lacks. `others` are the other survivors, by
+    /// name.
     pub(super) fn tell(&self, others: &[(&str, &Self)], f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Lacking { tree, environment, commit, current } in &self.lacking {
             let revision = format!(
                 "the {} revision {commit} of {tree}/{environment}",
                 if *current { "current" } else { "earlier" }
             );
-            match others.iter().find(|(_, other)| other.whole.get(tree).is_some_and(|whole| whole.contains(commit))) {
+            match others.iter().find(|(_, other)| {
+                other.whole.get(tree).is_some_and(|whole| whole.contains(commit))
+            }) {
                 Some((name, _)) => writeln!(
                     f,
-                    "bring       {revision} is on {name}: copy `repositories` from its data directory, and apply with --repositories COPY"
+                    "bring       {revision} is on {name}: copy `repositories` from its data \
+                     directory, and apply with --repositories COPY"
                 )?,
                 None if *current => {
-                    writeln!(f, "lost        no survivor has {revision}: apply falls back to the newest whole one")?;
+                    writeln!(
+                        f,
+                        "lost        no survivor has {revision}: apply falls back to the newest \
+                         whole one"
+                    )?;
                 }
                 None => writeln!(f, "lost        no survivor has {revision}")?,
             }

@@ -25,7 +25,11 @@ fn report_of(master: u64, (last_term, last, committed): (u64, u64, u64)) -> Repo
 fn the_newest_log_is_chosen_and_what_is_missing_is_named() {
     let reports = vec![report_of(1, (7, 100, 90)), report_of(4, (8, 95, 95))];
     let plan = Plan::of(reports).expect("one cluster");
-    assert_eq!(plan.survivors.iter().map(|report| report.master.0).collect::<Vec<_>>(), [4, 1], "the term comes first");
+    assert_eq!(
+        plan.survivors.iter().map(|report| report.master.0).collect::<Vec<_>>(),
+        [4, 1],
+        "the term comes first"
+    );
     assert!(!plan.is_majority());
     let text = plan.to_string();
     for words in [

@@ -8,7 +8,8 @@ use saltern_store::{Stores, Tables};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Where the log is tried out, in the data directory. Left over by a crash, it is removed by the next run.
+/// Where the log is tried out, in the data directory. Left over by a crash, it is removed by the
+/// next run.
 const SCRATCH: &str = "recover-scratch";
 
 /// What `read` finds in those tables.

@@ -1,11 +1,12 @@
-//! What a leader does for masters that are far from each other: it chooses the timing that fits, if that is left to it, and
-//! hands leadership over to the region that is to lead. And what every master asks before it starts anew.
+//! What a leader does for masters that are far from each other: it chooses the timing that fits, if
+//! that is left to it, and hands leadership over to the region that is to lead. And what every
+//! master asks before it starts anew.
 
 use super::preferred::{Preference, Voter};
 use super::turn::{Seen, Turn, turn};
 use super::{forecast, timing};
+use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_consensus::space::Level;
-use saltern_consensus::handle::{ProposeRequest, Consensus};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::MasterId;
 use saltern_wire::api::{RoundTrip, TimingStatus};
@@ -21,7 +22,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Entries that a master may lack that leadership is handed to.
 const LAG_MAX: u64 = 500;
 
-/// Pause after a handover that was tried, before anything else is: an election takes that long at most.
+/// Pause after a handover that was tried, before anything else is: an election takes that long at
+/// most.
 const HANDED_OVER_REST: Duration = Duration::from_secs(5);
 
 /// Looks at which a master's turn has to have come before it takes it: longer than a probe is old.
@@ -53,13 +55,17 @@ fn stable(settings: &Settings) -> Duration {
     Duration::from_secs(settings.preferred_region_seconds).min(super::preferred::PATIENCE_MAX)
 }
 
-/// Slows the timing down if it was left to measuring and a voter, or one that would be, is too far for it. Never speeds it
-/// up: what was far once may be far again, and an operator who brought masters together can say so.
+/// Slows the timing down if it was left to measuring and a voter, or one that would be, is too far
+/// for it. Never speeds it up: what was far once may be far again, and an operator who brought
+/// masters together can say so.
 async fn choose_timing(consensus: &Consensus, settings: &Settings, master_list: &MasterList) {
     if settings.profile != ProfileChoice::Auto {
         return;
     }
-    let measured = timing::measured(&consensus.latencies().pairs(consensus.id()), &electorate(consensus, master_list));
+    let measured = timing::measured(
+        &consensus.latencies().pairs(consensus.id()),
+        &electorate(consensus, master_list),
+    );
     let Some(slower) = measured.filter(|measured| *measured > settings.timing) else { return };
     let command = SettingsCommand::Set { name: "timing".into(), value: serde_json::json!(slower) };
     match consensus.propose(ProposeRequest::control(Command::Settings(command))).await {
@@ -72,7 +78,9 @@ async fn choose_timing(consensus: &Consensus, settings: &Settings, master_list: 
                      not distance, undo this with `saltern config set profile auto`"
                 )
             }
-            Err(refused) => tracing::debug!(%refused, "the profile was not changed yet; trying again"),
+            Err(refused) => {
+                tracing::debug!(%refused, "the profile was not changed yet; trying again")
+            }
         },
         Err(error) => tracing::debug!(%error, "the profile was not changed yet; trying again"),
     }
@@ -92,7 +100,8 @@ fn electorate(consensus: &Consensus, master_list: &MasterList) -> BTreeSet<Maste
     all
 }
 
-/// Whether a learner that has caught up is near enough to vote. Asked by the leader before it promotes one.
+/// Whether a learner that has caught up is near enough to vote. Asked by the leader before it
+/// promotes one.
 pub fn may_vote(consensus: &Consensus, id: MasterId) -> bool {
     let pairs = consensus.latencies().pairs(consensus.id());
     let voters = consensus.group().leader_state().voters;
@@ -100,7 +109,12 @@ pub fn may_vote(consensus: &Consensus, id: MasterId) -> bool {
 }
 
 /// Hands leadership over to a voter of the preferred region whose time has come.
-async fn prefer(consensus: &Consensus, settings: &Settings, master_list: &MasterList, preference: &mut Preference) {
+async fn prefer(
+    consensus: &Consensus,
+    settings: &Settings,
+    master_list: &MasterList,
+    preference: &mut Preference,
+) {
     let now = consensus.clock().monotonic();
     let region = |id: MasterId| master_list.master(id).map(|record| record.region.as_str());
     let wanted = settings.preferred_region.as_str();
@@ -109,7 +123,8 @@ async fn prefer(consensus: &Consensus, settings: &Settings, master_list: &Master
     }
     let group = consensus.group().leader_state();
     let of_region = group.voters.iter().filter(|id| region(**id) == Some(wanted));
-    let voters: Vec<Voter> = of_region.map(|id| voter(consensus, settings, master_list, *id, &group.voters)).collect();
+    let voters: Vec<Voter> =
+        of_region.map(|id| voter(consensus, settings, master_list, *id, &group.voters)).collect();
     let Some(successor) = preference.handle_look(&voters, stable(settings), now) else { return };
     tracing::info!(%successor, region = wanted, "handing leadership over to the region that is to lead");
     if let Err(error) = consensus.group().transfer(successor).await {
@@ -127,7 +142,12 @@ fn voter(
     voters: &BTreeSet<MasterId>,
 ) -> Voter {
     let group = consensus.group().leader_state();
-    let caught_up = group.matched.get(&id).copied().flatten().is_some_and(|index| index + LAG_MAX >= group.last_log);
+    let caught_up = group
+        .matched
+        .get(&id)
+        .copied()
+        .flatten()
+        .is_some_and(|index| index + LAG_MAX >= group.last_log);
     let roomy = consensus.room_of(id).is_some_and(|room| room.level() == Level::Normal);
     let active = master_list.master(id).is_some_and(|record| record.state == MasterState::Active);
     let latencies = consensus.latencies();
@@ -135,8 +155,11 @@ fn voter(
     let heard = own_row.iter().filter(|link| link.reachable && voters.contains(&link.to)).count();
     let majority = 1 + heard > voters.len() / 2;
     let in_time = latencies.runs(id).is_none_or(|runs| runs == settings.timing);
-    let mut trips: Vec<u64> =
-        own_row.iter().filter(|link| voters.contains(&link.to)).map(|link| link.round_trip.p50_us).collect();
+    let mut trips: Vec<u64> = own_row
+        .iter()
+        .filter(|link| voters.contains(&link.to))
+        .map(|link| link.round_trip.p50_us)
+        .collect();
     trips.sort_unstable();
     let needed = voters.len() / 2;
     let commit_us = if needed == 0 { Some(0) } else { trips.get(needed - 1).copied() };
@@ -144,7 +167,8 @@ fn voter(
     Voter { id, fit: reachable && caught_up && roomy && active && majority && in_time, commit_us }
 }
 
-/// Ends when this master is to start anew, with the profile that it is to run with then. A leader hands over first.
+/// Ends when this master is to start anew, with the profile that it is to run with then. A leader
+/// hands over first.
 pub async fn turn_to_start(consensus: &Consensus) -> Profile {
     let mut looks = 0;
     loop {
@@ -169,7 +193,9 @@ pub async fn turn_to_start(consensus: &Consensus) -> Profile {
 /// What a master whose timing is not the cluster's is to do now.
 fn own_turn(consensus: &Consensus) -> Turn {
     let settings = consensus.tables().settings();
-    let Some(runs) = consensus.profile().filter(|_| consensus.tables().cluster().is_some()) else { return Turn::Wait };
+    let Some(runs) = consensus.profile().filter(|_| consensus.tables().cluster().is_some()) else {
+        return Turn::Wait;
+    };
     let status = consensus.status();
     if !status.quorum.fresh {
         return Turn::Wait;
@@ -190,14 +216,17 @@ pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
     let settings = consensus.tables().settings();
     let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
     let latencies = consensus.latencies();
-    let runs = |id: MasterId| if id == consensus.id() { consensus.profile() } else { latencies.runs(id) };
+    let runs =
+        |id: MasterId| if id == consensus.id() { consensus.profile() } else { latencies.runs(id) };
     // One that never answered does not say what it runs with.
     let known = |id: MasterId| id == consensus.id() || latencies.to(id).is_some();
     let ids = master_list.masters.iter().map(|master| master.id);
-    let other = ids.filter(|id| known(*id) && runs(*id) != Some(settings.timing)).map(name).collect();
+    let other =
+        ids.filter(|id| known(*id) && runs(*id) != Some(settings.timing)).map(name).collect();
     let pairs = latencies.pairs(consensus.id());
     let voters = consensus.group().leader_state().voters;
-    let unfit = timing::fits(settings.timing, &pairs, &voters, name).err().map(|unfit| unfit.to_string());
+    let unfit =
+        timing::fits(settings.timing, &pairs, &voters, name).err().map(|unfit| unfit.to_string());
     TimingStatus {
         profile: settings.profile,
         timing: settings.timing,
@@ -207,8 +236,13 @@ pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
     }
 }
 
-/// Refuses a profile that does not fit what is measured between the masters of `master_list`, or is faster and not known to.
-pub fn check_profile(consensus: &Consensus, master_list: &MasterList, profile: Profile) -> Result<(), timing::Unfit> {
+/// Refuses a profile that does not fit what is measured between the masters of `master_list`, or is
+/// faster and not known to.
+pub fn check_profile(
+    consensus: &Consensus,
+    master_list: &MasterList,
+    profile: Profile,
+) -> Result<(), timing::Unfit> {
     let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
     let pairs = consensus.latencies().pairs(consensus.id());
     let current = consensus.tables().settings().timing;
@@ -217,12 +251,19 @@ pub fn check_profile(consensus: &Consensus, master_list: &MasterList, profile: P
 
 /// The fastest profile that fits, for an operator who leaves it to measuring.
 pub fn measured_profile(consensus: &Consensus, master_list: &MasterList) -> Option<Profile> {
-    let measured = timing::measured(&consensus.latencies().pairs(consensus.id()), &electorate(consensus, master_list))?;
+    let measured = timing::measured(
+        &consensus.latencies().pairs(consensus.id()),
+        &electorate(consensus, master_list),
+    )?;
     check_profile(consensus, master_list, measured).is_ok().then_some(measured)
 }
 
 /// The cluster as a forecast sees it.
-pub fn members(consensus: &Consensus, master_list: &MasterList, minions: impl Fn(MasterId) -> u64) -> Vec<forecast::Member> {
+pub fn members(
+    consensus: &Consensus,
+    master_list: &MasterList,
+    minions: impl Fn(MasterId) -> u64,
+) -> Vec<forecast::Member> {
     let status = consensus.status();
     let held = |id: MasterId| status.members.iter().find(|member| member.id == id);
     let member = |record: &saltern_wire::master::MasterRecord| forecast::Member {

@@ -1,8 +1,10 @@
-//! When a leader hands over to the region that is to lead. Pure: what is seen and the time come in, a successor comes out.
+//! When a leader hands over to the region that is to lead. Pure: what is seen and the time come in,
+//! a successor comes out.
 //!
-//! **Hysteresis.** A master of the region has to be fit without a break for the set time. A handover that did not last
-//! doubles the wait, up to [`PATIENCE_MAX`]; leadership that stayed in the region for as long makes it short again. So a
-//! master that is healthy for only half a minute at a time causes ever fewer elections.
+//! **Hysteresis.** A master of the region has to be fit without a break for the set time. A
+//! handover that did not last doubles the wait, up to [`PATIENCE_MAX`]; leadership that stayed in
+//! the region for as long makes it short again. So a master that is healthy for only half a minute
+//! at a time causes ever fewer elections.
 
 use saltern_wire::MasterId;
 use std::collections::BTreeMap;
@@ -19,8 +21,9 @@ const DOUBLINGS_MAX: u32 = 7;
 pub struct Voter {
     /// Who.
     pub id: MasterId,
-    /// Whether it would lead as well as the leader does: it answers, has caught up, reaches a majority of the voters itself,
-    /// has room on its disk, runs with the cluster's timing and is neither draining nor joining.
+    /// Whether it would lead as well as the leader does: it answers, has caught up, reaches a
+    /// majority of the voters itself, has room on its disk, runs with the cluster's timing and is
+    /// neither draining nor joining.
     pub fit: bool,
     /// How long its commits would take, as far as it is known: of several, the fastest goes first.
     pub commit_us: Option<u64>,
@@ -38,28 +41,38 @@ pub struct Preference {
 }
 
 impl Preference {
-    /// A leader outside of the region takes a look at `now`: `voters` are those of the region. Gives the voter that is to
-    /// lead, if its time has come.
-    pub fn handle_look(&mut self, voters: &[Voter], stable: Duration, now: Duration) -> Option<MasterId> {
+    /// A leader outside of the region takes a look at `now`: `voters` are those of the region.
+    /// Gives the voter that is to lead, if its time has come.
+    pub fn handle_look(
+        &mut self,
+        voters: &[Voter],
+        stable: Duration,
+        now: Duration,
+    ) -> Option<MasterId> {
         self.fit_since.retain(|id, _| voters.iter().any(|voter| voter.id == *id && voter.fit));
         for voter in voters.iter().filter(|voter| voter.fit) {
             self.fit_since.entry(voter.id).or_insert(now);
         }
-        let wait = (stable * 2u32.pow(self.failed.min(DOUBLINGS_MAX))).min(PATIENCE_MAX.max(stable));
+        let wait =
+            (stable * 2u32.pow(self.failed.min(DOUBLINGS_MAX))).min(PATIENCE_MAX.max(stable));
         if self.handed_over.is_some_and(|at| now.saturating_sub(at) < wait) {
             return None;
         }
-        let lasting =
-            |voter: &&Voter| self.fit_since.get(&voter.id).is_some_and(|since| now.saturating_sub(*since) >= stable);
-        let fastest =
-            voters.iter().filter(lasting).min_by_key(|voter| (voter.commit_us.unwrap_or(u64::MAX), voter.id))?;
+        let lasting = |voter: &&Voter| {
+            self.fit_since.get(&voter.id).is_some_and(|since| now.saturating_sub(*since) >= stable)
+        };
+        let fastest = voters
+            .iter()
+            .filter(lasting)
+            .min_by_key(|voter| (voter.commit_us.unwrap_or(u64::MAX), voter.id))?;
         // Leadership is here again, so the handover before this one did not last.
         self.failed = if self.handed_over.is_some() { self.failed.saturating_add(1) } else { 0 };
         self.handed_over = Some(now);
         Some(fastest.id)
     }
 
-    /// Another master leads, or this one may: nothing is waited for. After a while of that the last handover has lasted.
+    /// Another master leads, or this one may: nothing is waited for. After a while of that the last
+    /// handover has lasted.
     pub fn handle_rest(&mut self, stable: Duration, now: Duration) {
         self.fit_since.clear();
         let lasted = PATIENCE_MAX.min(stable * 2u32.pow(self.failed.min(DOUBLINGS_MAX)) * 2);
@@ -91,7 +104,11 @@ mod tests {
         assert_eq!(preference.handle_look(&voters, STABLE, at(100)), None);
         assert_eq!(preference.handle_look(&voters, STABLE, at(129)), None);
         assert_eq!(preference.handle_look(&voters, STABLE, at(130)), Some(MasterId(2)));
-        assert_eq!(preference.handle_look(&voters, STABLE, at(131)), None, "it was asked a moment ago");
+        assert_eq!(
+            preference.handle_look(&voters, STABLE, at(131)),
+            None,
+            "it was asked a moment ago"
+        );
     }
 
     #[test]
@@ -100,7 +117,11 @@ mod tests {
         for second in 0..300 {
             // Well for 29 seconds, then not for one.
             let fit = second % 30 != 29;
-            assert_eq!(preference.handle_look(&[voter(1, fit, 1)], STABLE, at(second)), None, "second {second}");
+            assert_eq!(
+                preference.handle_look(&[voter(1, fit, 1)], STABLE, at(second)),
+                None,
+                "second {second}"
+            );
         }
     }
 
@@ -128,6 +149,9 @@ mod tests {
         assert!(preference.handle_look(&[voter(1, true, 1)], STABLE, at(60)).is_some());
         (61..400).for_each(|second| preference.handle_rest(STABLE, at(second)));
         preference.handle_look(&[voter(1, true, 1)], STABLE, at(500));
-        assert!(preference.handle_look(&[voter(1, true, 1)], STABLE, at(530)).is_some(), "the first wait again");
+        assert!(
+            preference.handle_look(&[voter(1, true, 1)], STABLE, at(530)).is_some(),
+            "the first wait again"
+        );
     }
 }

@@ -1,9 +1,10 @@
 //! When a master whose timing is not the cluster's starts anew. Pure.
 //!
-//! Raft's timing cannot be changed in a running core, so the process starts again with the new one, one master after the
-//! other: those that do not vote at any time, then the voters in the order of their ids, each while every other one answers,
-//! and the leader last, once it has handed over. A leader of a slow timing among followers of a fast one would be deposed, so
-//! on the way to a slower profile the order matters; on the way to a faster one the cluster may pay an election.
+//! Raft's timing cannot be changed in a running core, so the process starts again with the new one,
+//! one master after the other: those that do not vote at any time, then the voters in the order of
+//! their ids, each while every other one answers, and the leader last, once it has handed over. A
+//! leader of a slow timing among followers of a fast one would be deposed, so on the way to a
+//! slower profile the order matters; on the way to a faster one the cluster may pay an election.
 
 use saltern_wire::MasterId;
 use saltern_wire::profile::Profile;
@@ -32,15 +33,26 @@ pub enum Turn {
     Start,
 }
 
-/// What `own` is to do, whose timing is `runs`, if the cluster's is `wanted` and `leader` leads a group of `members`.
-pub fn turn(own: MasterId, runs: Profile, wanted: Profile, leader: Option<MasterId>, members: &[Seen]) -> Turn {
+/// What `own` is to do, whose timing is `runs`, if the cluster's is `wanted` and `leader` leads a
+/// group of `members`.
+pub fn turn(
+    own: MasterId,
+    runs: Profile,
+    wanted: Profile,
+    leader: Option<MasterId>,
+    members: &[Seen],
+) -> Turn {
     if runs == wanted {
         return Turn::Wait;
     }
     let voters = || members.iter().filter(|member| member.votes);
     if !voters().any(|voter| voter.id == own) {
         // A learner may restart at any time, once it finds itself in the member list.
-        return if members.iter().any(|member| member.id == own) { Turn::Start } else { Turn::Wait };
+        return if members.iter().any(|member| member.id == own) {
+            Turn::Start
+        } else {
+            Turn::Wait
+        };
     }
     let others = || voters().filter(|voter| voter.id != own);
     if leader.is_none() || others().any(|voter| !voter.reachable) {
@@ -52,10 +64,15 @@ pub fn turn(own: MasterId, runs: Profile, wanted: Profile, leader: Option<Master
             return Turn::Wait;
         }
         // Prefer a successor that already runs with the new timing; a sole voter has none.
-        let successor = others().find(|voter| voter.runs == Some(wanted)).or_else(|| others().next());
+        let successor =
+            others().find(|voter| voter.runs == Some(wanted)).or_else(|| others().next());
         return successor.map_or(Turn::Start, |successor| Turn::HandOver(successor.id));
     }
-    let first = others().filter(behind).filter(|voter| Some(voter.id) != leader).map(|voter| voter.id).min();
+    let first = others()
+        .filter(behind)
+        .filter(|voter| Some(voter.id) != leader)
+        .map(|voter| voter.id)
+        .min();
     if first.is_none_or(|first| own < first) { Turn::Start } else { Turn::Wait }
 }
 
@@ -63,11 +80,13 @@ pub fn turn(own: MasterId, runs: Profile, wanted: Profile, leader: Option<Master
 mod tests {
     use super::*;
 
-    /// `v3 lan` votes and runs lan; `l4 geo` learns; `-` in the place of the profile for one of its own; `!` if it is silent.
+    /// `v3 lan` votes and runs lan; `l4 geo` learns; `-` in the place of the profile for one of its
+    /// own; `!` if it is silent.
     fn members(text: &str) -> Vec<Seen> {
         let member = |word: &str| {
             let (name, runs) = word.trim().split_once(' ').expect("a name and a profile");
-            let profile = |name: &str| Profile::ALL.into_iter().find(|profile| profile.to_string() == name);
+            let profile =
+                |name: &str| Profile::ALL.into_iter().find(|profile| profile.to_string() == name);
             Seen {
                 id: MasterId(name[1..].parse().expect("a number")),
                 votes: name.starts_with('v'),
@@ -81,9 +100,17 @@ mod tests {
     fn check(own: u64, leader: u64, group: &str, expect: Turn) {
         let members = members(group);
         let own = MasterId(own);
-        let runs = members.iter().find(|member| member.id == own).and_then(|member| member.runs).expect("it runs");
+        let runs = members
+            .iter()
+            .find(|member| member.id == own)
+            .and_then(|member| member.runs)
+            .expect("it runs");
         let leader = Some(MasterId(leader)).filter(|leader| leader.0 > 0);
-        assert_eq!(turn(own, runs, Profile::Geo, leader, &members), expect, "{own} in {group}, led by {leader:?}");
+        assert_eq!(
+            turn(own, runs, Profile::Geo, leader, &members),
+            expect,
+            "{own} in {group}, led by {leader:?}"
+        );
     }
 
     #[test]
@@ -109,7 +136,10 @@ mod tests {
     fn a_master_alone_starts_and_one_without_a_leader_waits() {
         check(1, 1, "v1 lan", Turn::Start);
         check(1, 0, "v1 lan, v2 lan", Turn::Wait);
-        assert_eq!(turn(MasterId(9), Profile::Lan, Profile::Geo, Some(MasterId(1)), &members("v1 lan")), Turn::Wait);
+        assert_eq!(
+            turn(MasterId(9), Profile::Lan, Profile::Geo, Some(MasterId(1)), &members("v1 lan")),
+            Turn::Wait
+        );
     }
 
     #[test]

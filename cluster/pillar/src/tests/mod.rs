@@ -106,7 +106,11 @@ impl Fixture {
     }
 
     /// Returns the pillar that the minion gets for `job`, under `pillarenv`.
-    async fn request(&self, job: Option<&Job>, pillarenv: Option<&str>) -> Result<Value, CallError> {
+    async fn request(
+        &self,
+        job: Option<&Job>,
+        pillarenv: Option<&str>,
+    ) -> Result<Value, CallError> {
         let request = PillarRequest {
             job: job.map(|job| job.jid),
             environment: pillarenv.map(|name| Environment::new(name).unwrap()),

@@ -20,13 +20,15 @@ use std::time::Duration;
 /// Bytes at the end of a dead worker's standard error that are searched for the cause.
 const TRACE_BYTES_MAX: u64 = 16 << 10;
 
-/// Time for gpg and sops that does not count against the templates: after a restart they open hundreds of messages.
+/// Time for gpg and sops that does not count against the templates: after a restart they open
+/// hundreds of messages.
 const DECRYPTING_MAX: Duration = Duration::from_secs(300);
 
 pub(super) struct Process {
     child: Child,
     socket: BufReader<UnixStream>,
-    /// Its standard error, in memory: a panic may quote a secret. Writing to it does not wake the master.
+    /// Its standard error, in memory: a panic may quote a secret. Writing to it does not wake the
+    /// master.
     trace: File,
     memory_mib: u64,
     timeout: Duration,
@@ -44,7 +46,11 @@ impl Process {
         // By itself the allocator reserves 1 GiB at once, which would count against the limit.
         command.env_clear().env("MIMALLOC_ARENA_RESERVE", "32MiB");
         command.envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
-        let child = command.stdin(Stdio::piped()).stdout(OwnedFd::from(theirs)).stderr(trace.try_clone()?).spawn()?;
+        let child = command
+            .stdin(Stdio::piped())
+            .stdout(OwnedFd::from(theirs))
+            .stderr(trace.try_clone()?)
+            .spawn()?;
         Ok(Self { child, socket: BufReader::new(socket), trace, memory_mib, timeout })
     }
 
@@ -98,7 +104,9 @@ impl Process {
                     let took = clock.monotonic().saturating_sub(began).min(for_keys);
                     (deadline, for_keys) = (deadline + took, for_keys - took);
                 }
-                FromWorker::Question(question) => message = ToWorker::Answer(master.answer(question)),
+                FromWorker::Question(question) => {
+                    message = ToWorker::Answer(master.answer(question))
+                }
                 FromWorker::Done(done) => return Ok(done),
             }
         }
@@ -107,9 +115,12 @@ impl Process {
     /// Ends a worker whose conversation broke, and tells why and in which file.
     fn end(&mut self, error: ErrorKind) -> Unrendered {
         let status = self.child.kill().and_then(|()| self.child.wait()).ok();
-        if let Some(code) = status.and_then(|status| status.code()).filter(|code| *code != i32::from(EXIT_FAULT)) {
+        if let Some(code) =
+            status.and_then(|status| status.code()).filter(|code| *code != i32::from(EXIT_FAULT))
+        {
             return Unrendered::Later(format!(
-                "the renderer did not start (exit code {code}): look at this master's limits of tasks and memory"
+                "the renderer did not start (exit code {code}): \
+                 look at this master's limits of tasks and memory"
             ));
         }
         let signal = status.and_then(|status| status.signal());
@@ -117,24 +128,31 @@ impl Process {
         let why = if matches!(error, ErrorKind::TimedOut | ErrorKind::WouldBlock) {
             let seconds = self.timeout.as_secs();
             format!(
-                "the templates have not ended after {seconds} s: look at their loops and commands, or raise pillar_timeout_seconds"
+                "the templates have not ended after {seconds} s: look at their loops and commands, \
+                 or raise pillar_timeout_seconds"
             )
         } else if error == ErrorKind::InvalidData {
-            "the template gives more or deeper data than a master takes: serve large data as files".into()
+            "the template gives more or deeper data than a master takes: serve large data as files"
+                .into()
         } else if trace.contains("memory allocation of") {
             format!(
-                "the template needs more than {} MiB: look at its loops, or raise pillar_memory_mib",
+                "the template needs more than {} MiB: look at its loops, \
+                 or raise pillar_memory_mib",
                 self.memory_mib
             )
         } else if signal == Some(Signal::KILL.as_raw()) {
             "the renderer was killed: look whether the master's machine is out of memory".into()
         } else {
-            "the renderer has crashed: look for huge numbers, and for data or expressions that nest very deep".into()
+            "the renderer has crashed: look for huge numbers, \
+             and for data or expressions that nest very deep"
+                .into()
         };
         match trace.lines().rev().find_map(|line| line.strip_prefix(BEGINS)) {
-            Some(path) => {
-                Unrendered::Broken { cause: format!("{path}: {why}"), place: Some(path.into()), is_public: true }
-            }
+            Some(path) => Unrendered::Broken {
+                cause: format!("{path}: {why}"),
+                place: Some(path.into()),
+                is_public: true,
+            },
             None => Unrendered::plainly(why),
         }
     }
@@ -164,7 +182,10 @@ mod tests {
         let mut worker = Process::start(Path::new("/bin/false"), &WorkerConfig::default())?;
         worker.child.wait()?;
         let told = worker.end(ErrorKind::UnexpectedEof);
-        assert!(matches!(&told, Unrendered::Later(why) if why.contains("did not start (exit code 1)")), "{told:?}");
+        assert!(
+            matches!(&told, Unrendered::Later(why) if why.contains("did not start (exit code 1)")),
+            "{told:?}"
+        );
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! What a master and its worker say to each other. Both are the same program, so none of it has a history.
+//! What a master and its worker say to each other. Both are the same program, so none of it has a
+//! history.
 
 use crate::error::Unrendered;
 use crate::large::LargePlace;
@@ -144,7 +145,8 @@ pub(super) fn send(mut socket: impl Write, message: &impl Encoded) -> io::Result
     socket.write_all(&[body.len().to_be_bytes().as_slice(), body.as_slice()].concat())
 }
 
-/// From a worker, which is held to [`MESSAGE_BYTES_MAX`]. A long message waits in the worker until `large` admits it.
+/// From a worker, which is held to [`MESSAGE_BYTES_MAX`]. A long message waits in the worker until
+/// `large` admits it.
 pub(super) fn from_worker(mut socket: impl Read, large: &LargePlace) -> io::Result<FromWorker> {
     let length = receive_length(&mut socket)?;
     if length > MESSAGE_BYTES_MAX {

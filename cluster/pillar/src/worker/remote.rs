@@ -1,6 +1,7 @@
 //! The master's files, functions and keys, as the templates in a worker see them.
 //!
-//! **Invariants.** What would take the master much more memory than its message has bytes is bounded here, before it is sent.
+//! **Invariants.** What would take the master much more memory than its message has bytes is
+//! bounded here, before it is sent.
 
 use super::protocol::{Answer, Answers, Question, Subject};
 use crate::error::shown;
@@ -16,8 +17,8 @@ use saltern_wire::function::Invocation;
 use saltern_wire::value::check_depth;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Memory that the data of one message may take in the master, in bytes: half a million values.
 const WEIGHT_MAX: usize = 64 << 20;
@@ -68,7 +69,10 @@ pub(super) fn weigh<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize
         total += weight(value);
     }
     if total > WEIGHT_MAX {
-        return Err(format!("its values take more than {} MiB of memory: serve large data as files", WEIGHT_MAX >> 20));
+        return Err(format!(
+            "its values take more than {} MiB of memory: serve large data as files",
+            WEIGHT_MAX >> 20
+        ));
     }
     Ok(total)
 }
@@ -99,7 +103,9 @@ impl Tree for Files {
         if let Some(content) = contents.get(environment).and_then(|files| files.get(path)) {
             return Ok(content.clone());
         }
-        let answer = self.master.answer(Question::Read { environment: environment.into(), path: path.into() });
+        let answer = self
+            .master
+            .answer(Question::Read { environment: environment.into(), path: path.into() });
         let content = answer.map_err(io::Error::other)?.into_bytes();
         contents.entry(environment.into()).or_default().insert(path.into(), content.clone());
         Ok(content)
@@ -109,8 +115,10 @@ impl Tree for Files {
         if !self.revisions.keys().any(|known| known.as_str() == environment) {
             return Ok(Vec::new());
         }
-        let answer =
-            self.master.answer(Question::List { environment: environment.into() }).map_err(io::Error::other)?;
+        let answer = self
+            .master
+            .answer(Question::List { environment: environment.into() })
+            .map_err(io::Error::other)?;
         Ok(serde_json::from_value(answer.into_value())?)
     }
 }
@@ -140,7 +148,8 @@ impl Remote {
         derived.retain(|text| !self.given.contains(text));
         if derived.iter().map(String::len).sum::<usize>() > DERIVED_BYTES_MAX {
             return Err(format!(
-                "filters make more than {DERIVED_BYTES_MAX} bytes of secrets: apply them to the secret alone"
+                "filters make more than {DERIVED_BYTES_MAX} bytes of secrets: \
+                 apply them to the secret alone"
             ));
         }
         self.told.store(self.secrets.len(), Ordering::Relaxed);
@@ -150,18 +159,16 @@ impl Remote {
     pub(super) fn take_paths(&self) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
         let paths = std::mem::take(&mut *self.paths.lock());
         if paths.values().map(BTreeSet::len).sum::<usize>() > PATHS_MAX {
-            return Err(format!("its templates look for more than {PATHS_MAX} files: look at their loops"));
+            return Err(format!(
+                "its templates look for more than {PATHS_MAX} files: look at their loops"
+            ));
         }
         Ok(paths)
     }
 
     /// Whether it is the first look at this path.
     fn note(&self, environment: &str, path: &str) -> bool {
-        self.paths
-            .lock()
-            .entry(environment.into())
-            .or_default()
-            .insert(path.into())
+        self.paths.lock().entry(environment.into()).or_default().insert(path.into())
     }
 
     fn ask(&self, question: Question) -> Result<Value, String> {
@@ -172,7 +179,8 @@ impl Remote {
         let data = Box::new([&minion.grains, &minion.pillar, &minion.options, sls.names].map(pack));
         weigh(data.iter())?;
         self.tell_secrets()?;
-        let [environment, sls, path, source] = [sls.environment, sls.sls, sls.path, sls.source].map(String::from);
+        let [environment, sls, path, source] =
+            [sls.environment, sls.sls, sls.path, sls.source].map(String::from);
         self.ask(Question::Foreign { environment, sls, path, source, data })
     }
 }
@@ -202,7 +210,8 @@ impl Host for Remote {
     }
 
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
-        weigh(call.arguments.iter().chain(call.keywords.values())).map_err(saltern_sls::Error::other)?;
+        weigh(call.arguments.iter().chain(call.keywords.values()))
+            .map_err(saltern_sls::Error::other)?;
         self.tell_secrets().map_err(saltern_sls::Error::other)?;
         self.ask(Question::Call(call)).map_err(saltern_sls::Error::other)
     }
@@ -222,7 +231,8 @@ impl Host for Remote {
 
     fn log(&self, level: &str, message: &str) {
         if self.log_lines.fetch_add(1, Ordering::Relaxed) < LOG_LINES_MAX {
-            let _ = self.ask(Question::Log { level: level.into(), message: shown(message, &self.secrets) });
+            let _ = self
+                .ask(Question::Log { level: level.into(), message: shown(message, &self.secrets) });
         }
     }
 
@@ -241,7 +251,12 @@ impl Host for Remote {
 
 impl Decrypt for Remote {
     fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
-        Ok(self.files.master.answer(Question::Gpg(message.into()))?.into_bytes().unwrap_or_default())
+        Ok(self
+            .files
+            .master
+            .answer(Question::Gpg(message.into()))?
+            .into_bytes()
+            .unwrap_or_default())
     }
 
     fn sops(&self, file: &str) -> Result<Vec<u8>, String> {

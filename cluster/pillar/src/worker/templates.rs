@@ -38,30 +38,43 @@ impl Templates {
 
     pub(super) fn perform(&mut self, task: Task) -> Result<Output, Unrendered> {
         match task {
-            Task::Render { subject, environment, key } => self.render(subject, environment.as_deref(), key.as_deref()),
+            Task::Render { subject, environment, key } => {
+                self.render(subject, environment.as_deref(), key.as_deref())
+            }
             Task::Exposed(subject) => {
                 let (renderer, remote) = self.renderer(subject);
-                let found =
-                    pillar::exposed(&renderer).map_err(|error| Unrendered::of_template(&error, &remote.secrets))?;
-                let exposed =
-                    found.iter().take(EXPOSED_MAX).map(|place| remote.secrets.mask(&place.to_string())).collect();
+                let found = pillar::exposed(&renderer)
+                    .map_err(|error| Unrendered::of_template(&error, &remote.secrets))?;
+                let exposed = found
+                    .iter()
+                    .take(EXPOSED_MAX)
+                    .map(|place| remote.secrets.mask(&place.to_string()))
+                    .collect();
                 Ok(Output { exposed, ..Output::default() })
             }
             Task::Syntax { path, content } => {
                 self.master.begin(&path);
-                check_syntax(&path, &content).map_err(|error| Unrendered::of_template(&error, &Secrets::default()))?;
+                check_syntax(&path, &content)
+                    .map_err(|error| Unrendered::of_template(&error, &Secrets::default()))?;
                 Ok(Output::default())
             }
         }
     }
 
-    fn render(&mut self, subject: Subject, environment: Option<&str>, key: Option<&str>) -> Result<Output, Unrendered> {
+    fn render(
+        &mut self,
+        subject: Subject,
+        environment: Option<&str>,
+        key: Option<&str>,
+    ) -> Result<Output, Unrendered> {
         let (renderer, remote) = self.renderer(subject);
-        let tree =
-            pillar::gather(&renderer, environment).map_err(|error| Unrendered::of_template(&error, &remote.secrets))?;
-        let origins: Vec<Origin> = tree.sources.iter().filter_map(|source| origin(source, key?)).collect();
+        let tree = pillar::gather(&renderer, environment)
+            .map_err(|error| Unrendered::of_template(&error, &remote.secrets))?;
+        let origins: Vec<Origin> =
+            tree.sources.iter().filter_map(|source| origin(source, key?)).collect();
         let data = pack(&tree.data);
-        let weight = weigh(origins.iter().map(|origin| &origin.value).chain([&data])).map_err(Unrendered::plainly)?;
+        let weight = weigh(origins.iter().map(|origin| &origin.value).chain([&data]))
+            .map_err(Unrendered::plainly)?;
         self.spent = Some((tree, renderer));
         remote.tell_secrets().map_err(Unrendered::plainly)?;
         Ok(Output {
@@ -76,7 +89,8 @@ impl Templates {
     fn renderer(&mut self, subject: Subject) -> (Renderer, Arc<Remote>) {
         let (files, compiled) = self.tree(&subject.revisions);
         let remote = Arc::new(Remote::new(files, &subject));
-        let [grains, options] = [subject.grains, subject.options].map(|map| from_json(&map.into(), false));
+        let [grains, options] =
+            [subject.grains, subject.options].map(|map| from_json(&map.into(), false));
         let minion = Minion { grains, pillar: unpack(&subject.pillar), options };
         (Renderer::sharing(compiled, remote.clone(), remote.clone(), &minion), remote)
     }
@@ -94,5 +108,10 @@ impl Templates {
 fn origin(source: &Source, key: &str) -> Option<Origin> {
     let (place, value) = source.says(key)?;
     let via = source.via.iter().map(ToString::to_string).collect();
-    Some(Origin { environment: source.environment.clone(), location: place.to_string(), via, value: to_json(&value) })
+    Some(Origin {
+        environment: source.environment.clone(),
+        location: place.to_string(),
+        via,
+        value: to_json(&value),
+    })
 }

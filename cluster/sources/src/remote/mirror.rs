@@ -1,4 +1,5 @@
-//! This master's shallow copy of a remote. It is a cache: what is served is copied out of it, and nothing else is replicated.
+//! This master's shallow copy of a remote. It is a cache: what is served is copied out of it, and
+//! nothing else is replicated.
 
 use super::refs::{Mapping, Refs};
 use crate::publish::{Sources, blocking, failure, invalid};
@@ -34,10 +35,13 @@ const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 const FETCHES_MAX: u32 = 100;
 
 /// Never asks, never trusts an unknown host, and offers no key but the configured one.
-const SSH: &str = "ssh -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes -o ConnectTimeout=20 \
-    -o ServerAliveInterval=20 -o \"UserKnownHostsFile=${KNOWN_HOSTS:-none}\" -o \"IdentityFile=${IDENTITY:-none}\"";
+const SSH: &str = "ssh -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes -o \
+                   ConnectTimeout=20 -o ServerAliveInterval=20 -o \
+                   \"UserKnownHostsFile=${KNOWN_HOSTS:-none}\" -o \
+                   \"IdentityFile=${IDENTITY:-none}\"";
 
-const PROXY_VARIABLES: [&str; 5] = ["http_proxy", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY"];
+const PROXY_VARIABLES: [&str; 5] =
+    ["http_proxy", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY"];
 
 pub(super) struct Mirror {
     pub(super) remote: Remote,
@@ -69,13 +73,25 @@ impl Drop for ProcessGroup {
 }
 
 impl Mirror {
-    pub(super) fn new(remote: Remote, tree: TreeKind, path: &Path, credentials: Arc<Credentials>) -> Self {
-        Self { remote, tree, repository: Arc::new(GitRepository::open(path)), credentials, fetches: None }
+    pub(super) fn new(
+        remote: Remote,
+        tree: TreeKind,
+        path: &Path,
+        credentials: Arc<Credentials>,
+    ) -> Self {
+        Self {
+            remote,
+            tree,
+            repository: Arc::new(GitRepository::open(path)),
+            credentials,
+            fetches: None,
+        }
     }
 
     pub(super) async fn list(&mut self, sources: &Sources) -> Result<Refs, ApiError> {
         self.prepare().await?;
-        let arguments = ["ls-remote", "--heads", "--tags", self.upload_pack(), "--", &self.remote.url];
+        let arguments =
+            ["ls-remote", "--heads", "--tags", self.upload_pack(), "--", &self.remote.url];
         Ok(Refs::parse(&self.run(sources, &arguments, LIST_WITHIN).await?))
     }
 
@@ -89,22 +105,29 @@ impl Mirror {
         self.prepare().await?;
         let fetches = self.fetches.take();
         let refspec = format!("+{reference}:{reference}");
-        let options = ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
+        let options =
+            ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
         self.run(
             sources,
             &[&options[..], &[self.upload_pack(), "--", &self.remote.url, &refspec]].concat(),
             FETCH_WITHIN,
         )
         .await?;
-        let commit =
-            self.run(sources, &["rev-parse", "--verify", &format!("{reference}^{{commit}}")], LIST_WITHIN).await?;
+        let commit = self
+            .run(
+                sources,
+                &["rev-parse", "--verify", &format!("{reference}^{{commit}}")],
+                LIST_WITHIN,
+            )
+            .await?;
         let commit = commit.trim().parse().map_err(invalid)?;
         let mapping = mapping.clone();
         self.fetches = fetches.map(|count| count + 1);
 
         let mirror: Arc<dyn Repository> = self.repository.clone();
         let turn = sources.turn_to_walk(None).await?;
-        let (fetched, ids) = blocking(move || import(&mirror, commit, &mapping).inspect(|_| drop(turn))).await?;
+        let (fetched, ids) =
+            blocking(move || import(&mirror, commit, &mapping).inspect(|_| drop(turn))).await?;
         self.copy_out(sources, ids).await?;
         Ok(fetched)
     }
@@ -116,14 +139,18 @@ impl Mirror {
         }
         let mirror = Arc::clone(&self.repository);
         let mut pack = tempfile::tempfile_in(&sources.data_dir).map_err(failure)?;
-        let mut pack = blocking(move || mirror.pack_objects(&missing, &mut pack).map(|()| pack)).await?;
-        Room::of(sources, self.tree, None).await?.require(pack.stream_position().map_err(failure)?)?;
+        let mut pack =
+            blocking(move || mirror.pack_objects(&missing, &mut pack).map(|()| pack)).await?;
+        Room::of(sources, self.tree, None)
+            .await?
+            .require(pack.stream_position().map_err(failure)?)?;
         pack.rewind().map_err(failure)?;
         sources.with(self.tree, move |repository| repository.unpack(&mut pack)).await
     }
 
     async fn prepare(&mut self) -> Result<(), ApiError> {
-        if self.fetches.is_none_or(|count| count >= FETCHES_MAX) || !self.repository.path().exists() {
+        if self.fetches.is_none_or(|count| count >= FETCHES_MAX) || !self.repository.path().exists()
+        {
             let mirror = Arc::clone(&self.repository);
             blocking(move || mirror.reset().and_then(|()| mirror.create())).await?;
             self.fetches = Some(0);
@@ -131,22 +158,36 @@ impl Mirror {
         Ok(())
     }
 
-    /// A repository on this machine belongs to another user than the master's, which git takes only if it is told to.
+    /// A repository on this machine belongs to another user than the master's, which git takes only
+    /// if it is told to.
     fn upload_pack(&self) -> &'static str {
         let is_local = self.remote.url.starts_with('/') || self.remote.url.starts_with("file://");
-        if is_local { "--upload-pack=git -c 'safe.directory=*' upload-pack" } else { "--upload-pack=git-upload-pack" }
+        if is_local {
+            "--upload-pack=git -c 'safe.directory=*' upload-pack"
+        } else {
+            "--upload-pack=git-upload-pack"
+        }
     }
 
-    async fn run(&self, sources: &Sources, arguments: &[&str], within: Duration) -> Result<String, ApiError> {
+    async fn run(
+        &self,
+        sources: &Sources,
+        arguments: &[&str],
+        within: Duration,
+    ) -> Result<String, ApiError> {
         let mut command = Command::from(self.repository.command(arguments));
         let _files = self.authenticate(sources, &mut command)?;
-        command.envs(PROXY_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        command
+            .envs(PROXY_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.envs([("GIT_ALLOW_PROTOCOL", "file:git:http:https:ssh"), ("GIT_SSH_COMMAND", SSH)]);
         command.envs([("GIT_HTTP_LOW_SPEED_LIMIT", "1"), ("GIT_HTTP_LOW_SPEED_TIME", "120")]);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-        let mut git = ProcessGroup(command.spawn().map_err(|error| invalid(format!("cannot start git: {error}")))?);
+        let mut git = ProcessGroup(
+            command.spawn().map_err(|error| invalid(format!("cannot start git: {error}")))?,
+        );
         let ended = async {
-            let (output, errors) = tokio::join!(read(git.0.stdout.take()), read(git.0.stderr.take()));
+            let (output, errors) =
+                tokio::join!(read(git.0.stdout.take()), read(git.0.stderr.take()));
             (git.0.wait().await, output, errors)
         };
         tokio::select! {
@@ -167,16 +208,30 @@ impl Mirror {
         }
     }
 
-    /// Hands credentials to git by its environment and in private files, never by arguments, which every user can read.
-    fn authenticate(&self, sources: &Sources, command: &mut Command) -> Result<Vec<NamedTempFile>, ApiError> {
+    /// Hands credentials to git by its environment and in private files, never by arguments, which
+    /// every user can read.
+    fn authenticate(
+        &self,
+        sources: &Sources,
+        command: &mut Command,
+    ) -> Result<Vec<NamedTempFile>, ApiError> {
         let options = &self.remote.options;
-        let secret =
-            |name: &String| secrets::read(sources.consensus().tables(), &self.credentials.ring, name).map_err(invalid);
+        let secret = |name: &String| {
+            secrets::read(sources.consensus().tables(), &self.credentials.ring, name)
+                .map_err(invalid)
+        };
         if let Some(name) = &options.password_secret {
-            let pair = format!("{}:{}", options.user.as_deref().unwrap_or("git"), secret(name)?.trim_end_matches('\n'));
+            let pair = format!(
+                "{}:{}",
+                options.user.as_deref().unwrap_or("git"),
+                secret(name)?.trim_end_matches('\n')
+            );
             let header = format!("Authorization: Basic {}", BASE64_STANDARD.encode(pair));
             // After a redirect, git would send the header to the new host.
-            command.envs([("GIT_CONFIG_KEY_0", "http.followRedirects"), ("GIT_CONFIG_VALUE_0", "false")]);
+            command.envs([
+                ("GIT_CONFIG_KEY_0", "http.followRedirects"),
+                ("GIT_CONFIG_VALUE_0", "false"),
+            ]);
             command.envs([
                 ("GIT_CONFIG_KEY_1", "http.extraHeader"),
                 ("GIT_CONFIG_VALUE_1", &header),
@@ -187,7 +242,9 @@ impl Mirror {
         command.envs((options.ssl_verify == Some(false)).then_some(("GIT_SSL_NO_VERIFY", "1")));
         let key = options.privkey_secret.as_ref().map(secret).transpose()?;
         let mut files = Vec::new();
-        for (variable, content) in [("IDENTITY", key.as_deref()), ("KNOWN_HOSTS", options.known_hosts.as_ref())] {
+        for (variable, content) in
+            [("IDENTITY", key.as_deref()), ("KNOWN_HOSTS", options.known_hosts.as_ref())]
+        {
             let Some(content) = content else { continue };
             // In the copy, which no link may reach and the next process wipes.
             let mut file = NamedTempFile::new_in(self.repository.path()).map_err(failure)?;
@@ -205,12 +262,16 @@ fn import(
     commit: ObjectId,
     mapping: &Mapping,
 ) -> Result<(Fetched, Vec<ObjectId>), RepositoryError> {
-    let import = Import { root: &mapping.root, mountpoint: &mapping.mountpoint, keeps_history: false };
+    let import =
+        Import { root: &mapping.root, mountpoint: &mapping.mountpoint, keeps_history: false };
     let Imported { layer, notes, .. } = layer::from_commit(mirror, commit, import)?;
     let view = View::open(Arc::clone(mirror), layer)?;
     let mut ids = BTreeSet::from([layer, read_commit(&**mirror, layer)?.tree, view.root().files]);
     ids.extend(layer::check(&view)?.listing.values().map(|entry| entry.id));
-    Ok((Fetched { commit, layer, subject: read_commit(&**mirror, commit)?.subject, notes }, Vec::from_iter(ids)))
+    Ok((
+        Fetched { commit, layer, subject: read_commit(&**mirror, commit)?.subject, notes },
+        Vec::from_iter(ids),
+    ))
 }
 
 async fn read(pipe: Option<impl AsyncRead + Unpin>) -> String {
@@ -225,12 +286,22 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>) -> String {
 /// What git said, with a remedy.
 fn explain(errors: &str) -> String {
     let remedies = [
-        ("Host key verification failed", "put the lines of `ssh-keyscan` into its option known_hosts"),
-        ("Permission denied (", "it asks for a key: name a secret that holds one in its option privkey_secret"),
-        ("could not read Username", "it asks for a password: check its options user and password_secret"),
+        (
+            "Host key verification failed",
+            "put the lines of `ssh-keyscan` into its option known_hosts",
+        ),
+        (
+            "Permission denied (",
+            "it asks for a key: name a secret that holds one in its option privkey_secret",
+        ),
+        (
+            "could not read Username",
+            "it asks for a password: check its options user and password_secret",
+        ),
     ];
     let known = remedies.into_iter().find(|(words, _)| errors.contains(words));
-    let said: Vec<_> = errors.lines().map(str::trim).take_while(|line| !line.is_empty()).take(3).collect();
+    let said: Vec<_> =
+        errors.lines().map(str::trim).take_while(|line| !line.is_empty()).take(3).collect();
     let remedy = known.map_or("check its URL and the network", |(_, remedy)| remedy);
     format!("git failed ({:.300}); {remedy}", said.join(" ").replace(char::is_control, " "))
 }

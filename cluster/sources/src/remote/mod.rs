@@ -1,8 +1,9 @@
 //! `gitfs_remotes` and `git_pillar`.
 //!
-//! **Invariants.** The truth is read before the remotes are, so a slow round never replaces what a later one published. A remote
-//! that fails keeps its former layer; if it has none, its environment waits rather than appear without it. A layer that this
-//! master has no remote for is dropped only if all masters have the same remotes.
+//! **Invariants.** The truth is read before the remotes are, so a slow round never replaces what a
+//! later one published. A remote that fails keeps its former layer; if it has none, its environment
+//! waits rather than appear without it. A layer that this master has no remote for is dropped only
+//! if all masters have the same remotes.
 
 mod mirror;
 mod refs;
@@ -35,9 +36,15 @@ impl Remotes {
     pub(crate) fn new(sources: &Sources, tree: TreeKind, credentials: &Arc<Credentials>) -> Self {
         let dir = sources.data_dir.join(Repositories::DIR).join("remotes");
         let mirror = |(index, remote)| {
-            Mirror::new(remote, tree, &dir.join(format!("{tree}-{index}.git")), Arc::clone(credentials))
+            Mirror::new(
+                remote,
+                tree,
+                &dir.join(format!("{tree}-{index}.git")),
+                Arc::clone(credentials),
+            )
         };
-        let mirrors = sources.config.remotes(tree).iter().cloned().enumerate().map(mirror).collect();
+        let mirrors =
+            sources.config.remotes(tree).iter().cloned().enumerate().map(mirror).collect();
         let configured = format!("{:?}", sources.config.remotes(tree));
         sources.files.set_remotes(tree, ObjectId::of(ObjectKind::Blob, configured.as_bytes()).ok());
         Self { tree, has_failed: false, mirrors }
@@ -54,13 +61,20 @@ impl Remotes {
             return vec![failure];
         }
         let tree = self.tree;
-        let records = sources.consensus().tables().environments().into_iter().filter(|record| record.tree == tree);
-        let mut seen: BTreeMap<_, _> =
-            records.map(|record| (record.name.clone(), sources.of_kind(tree, &record.name, KIND))).collect();
+        let records = sources
+            .consensus()
+            .tables()
+            .environments()
+            .into_iter()
+            .filter(|record| record.tree == tree);
+        let mut seen: BTreeMap<_, _> = records
+            .map(|record| (record.name.clone(), sources.of_kind(tree, &record.name, KIND)))
+            .collect();
         let mut listed = Vec::new();
         let mut failures = Vec::new();
         for mirror in &mut self.mirrors {
-            let answer = list(mirror, sources).await.map_err(|failure| about(&mirror.remote.url, failure));
+            let answer =
+                list(mirror, sources).await.map_err(|failure| about(&mirror.remote.url, failure));
             for environment in answer.iter().flat_map(|(_, environments)| environments) {
                 seen.entry(environment.clone()).or_default();
             }
@@ -87,7 +101,12 @@ impl Remotes {
         failures
     }
 
-    async fn update_environment(&mut self, sources: &Sources, listed: &[Listed], mut change: Change) -> Vec<ApiError> {
+    async fn update_environment(
+        &mut self,
+        sources: &Sources,
+        listed: &[Listed],
+        mut change: Change,
+    ) -> Vec<ApiError> {
         let _writing = sources.files.writing(self.tree).await;
         let environment = change.environment.clone();
         let mut failures = Vec::new();
@@ -97,7 +116,8 @@ impl Remotes {
             && !sources.files.have_same_remotes(self.tree).await
         {
             return vec![invalid(format!(
-                "{environment} has {name}, and waits until all masters answer and have the same remotes"
+                "{environment} has {name}, and waits until all masters answer and have the same \
+                 remotes"
             ))];
         }
         let is_settled = !change.seen.is_empty() && unknown.is_none() && !is_lost;
@@ -131,7 +151,8 @@ impl Remotes {
                     change.notes.extend(notes);
                 }
                 Some(Err(failure)) => {
-                    failures.push(about(&format!("{} for {environment}", mirror.remote.url), failure));
+                    failures
+                        .push(about(&format!("{} for {environment}", mirror.remote.url), failure));
                     let Some(former) = former else { return failures };
                     change.sources.push(former);
                 }
@@ -139,7 +160,10 @@ impl Remotes {
         }
         if change.sources != change.seen || is_lost {
             match sources.publish(change).await {
-                Ok(pushed) => pushed.warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", self.key())),
+                Ok(pushed) => pushed
+                    .warnings
+                    .iter()
+                    .for_each(|warning| tracing::warn!("{}: {warning}", self.key())),
                 Err(failure) => failures.push(about(environment.as_str(), failure)),
             }
         }
@@ -148,7 +172,10 @@ impl Remotes {
 
     /// The name of a layer in the truth that none of this master's remotes would give.
     fn unknown_layer(&self, change: &Change) -> Option<String> {
-        let mappings = self.mirrors.iter().filter_map(|mirror| Mapping::of(&mirror.remote, &change.environment));
+        let mappings = self
+            .mirrors
+            .iter()
+            .filter_map(|mirror| Mapping::of(&mirror.remote, &change.environment));
         let known: BTreeSet<_> = mappings.map(|mapping| mapping.name).collect();
         change.seen.iter().map(|source| &source.name).find(|name| !known.contains(*name)).cloned()
     }
@@ -178,10 +205,16 @@ fn step(
 ) -> Step {
     let is_base = *environment == Environment::base();
     let Ok((refs, environments)) = listed else {
-        return if former.is_none() && (!is_settled || mapping.is_explicit) { Step::Wait } else { Step::Keep };
+        return if former.is_none() && (!is_settled || mapping.is_explicit) {
+            Step::Wait
+        } else {
+            Step::Keep
+        };
     };
     match refs.find(mapping).filter(|_| environments.contains(environment)) {
-        Some((_, commit)) if former.is_some_and(|former| former.commit == Some(commit)) => Step::Keep,
+        Some((_, commit)) if former.is_some_and(|former| former.commit == Some(commit)) => {
+            Step::Keep
+        }
         Some((reference, _)) => Step::Fetch(reference),
         None if mapping.is_explicit || (is_base && former.is_some()) => Step::Absent,
         None => Step::Drop,

@@ -22,21 +22,33 @@ pub(super) struct Mapping {
 }
 
 impl Refs {
-    /// Reads what `git ls-remote` prints. The commit of an annotated tag follows the tag, and replaces it.
+    /// Reads what `git ls-remote` prints. The commit of an annotated tag follows the tag, and
+    /// replaces it.
     pub(super) fn parse(text: &str) -> Self {
         let pairs = text.lines().filter_map(|line| line.split_once('\t'));
-        Self(pairs.filter_map(|(id, name)| Some((name.trim_end_matches("^{}").into(), id.parse().ok()?))).collect())
+        Self(
+            pairs
+                .filter_map(|(id, name)| {
+                    Some((name.trim_end_matches("^{}").into(), id.parse().ok()?))
+                })
+                .collect(),
+        )
     }
 
-    /// The environments that `remote` may serve. Refs whose names fit no environment, such as `feature/x`, give none.
+    /// The environments that `remote` may serve. Refs whose names fit no environment, such as
+    /// `feature/x`, give none.
     pub(super) fn environments(&self, remote: &Remote) -> BTreeSet<Environment> {
         let types = remote.options.ref_types.as_deref().unwrap_or(&[RefType::Branch]);
-        let prefixes = types.iter().map(|kind| if *kind == RefType::Branch { "refs/heads/" } else { "refs/tags/" });
+        let prefixes = types
+            .iter()
+            .map(|kind| if *kind == RefType::Branch { "refs/heads/" } else { "refs/tags/" });
         let named = || remote.options.saltenv.keys().cloned().chain([Environment::base()]);
-        let taken: Vec<_> =
-            named().filter_map(|name| Some(self.find(&Mapping::unfiltered(remote, &name))?.0)).collect();
+        let taken: Vec<_> = named()
+            .filter_map(|name| Some(self.find(&Mapping::unfiltered(remote, &name))?.0))
+            .collect();
         let free = || self.0.keys().filter(|name| !taken.contains(name));
-        let names = prefixes.flat_map(|prefix| free().filter_map(move |name| name.strip_prefix(prefix)));
+        let names =
+            prefixes.flat_map(|prefix| free().filter_map(move |name| name.strip_prefix(prefix)));
         names.filter_map(|name| name.parse().ok()).chain(named()).collect()
     }
 
@@ -51,10 +63,16 @@ impl Mapping {
     /// `None` if the options of `remote` keep it out of `environment`.
     pub(super) fn of(remote: &Remote, environment: &Environment) -> Option<Self> {
         let options = &remote.options;
-        let fits = |globs: &Vec<String>| globs.iter().any(|glob| Glob::new(glob).matches(environment.as_str()));
-        let is_named = *environment == Environment::base() || options.saltenv.contains_key(environment);
+        let fits = |globs: &Vec<String>| {
+            globs.iter().any(|glob| Glob::new(glob).matches(environment.as_str()))
+        };
+        let is_named =
+            *environment == Environment::base() || options.saltenv.contains_key(environment);
         let is_served = (is_named || !options.disable_saltenv_mapping)
-            && options.saltenv_whitelist.as_ref().is_none_or(|globs| globs.is_empty() || fits(globs))
+            && options
+                .saltenv_whitelist
+                .as_ref()
+                .is_none_or(|globs| globs.is_empty() || fits(globs))
             && !options.saltenv_blacklist.as_ref().is_some_and(fits);
         is_served.then(|| Self::unfiltered(remote, environment))
     }
@@ -64,12 +82,23 @@ impl Mapping {
         let is_base = *environment == Environment::base();
         let own = options.saltenv.get(environment).cloned().unwrap_or_default();
         let root = own.root.or(options.root.clone()).unwrap_or_default();
-        let mountpoint = own.mountpoint.or(options.mountpoint.clone()).unwrap_or_default().replace("salt://", "");
+        let mountpoint = own
+            .mountpoint
+            .or(options.mountpoint.clone())
+            .unwrap_or_default()
+            .replace("salt://", "");
         let explicit = own.reference.or(options.base.clone().filter(|_| is_base));
         let mut name = options.name.as_ref().unwrap_or(&remote.url).clone();
-        let details = [("ref", explicit.as_deref().unwrap_or_default()), ("root", &root), ("mountpoint", &mountpoint)];
+        let details = [
+            ("ref", explicit.as_deref().unwrap_or_default()),
+            ("root", &root),
+            ("mountpoint", &mountpoint),
+        ];
         name.extend(
-            details.iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!(" {key}={value}")),
+            details
+                .iter()
+                .filter(|(_, value)| !value.is_empty())
+                .map(|(key, value)| format!(" {key}={value}")),
         );
         let candidates = match &explicit {
             Some(reference) => vec![reference.clone()],

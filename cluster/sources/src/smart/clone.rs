@@ -1,4 +1,5 @@
-//! `git clone` and `git fetch`: `git upload-pack` on a temporary repository that has the truth's branches and borrows the objects.
+//! `git clone` and `git fetch`: `git upload-pack` on a temporary repository that has the truth's
+//! branches and borrows the objects.
 
 use super::{BASE_BRANCHES, Service, branches};
 use crate::publish::{Pusher, Sources, failure, git, invalid};
@@ -58,16 +59,26 @@ pub async fn upload_pack(
     let mut request = read_part(body, REQUEST_BYTES_MAX).await?;
     if request.starts_with(&GZIP_MAGIC) {
         let packed = std::mem::take(&mut request);
-        let unpacked = flate2::read::GzDecoder::new(&packed[..]).take(REQUEST_BYTES_MAX).read_to_end(&mut request);
+        let unpacked = flate2::read::GzDecoder::new(&packed[..])
+            .take(REQUEST_BYTES_MAX)
+            .read_to_end(&mut request);
         unpacked.map_err(|error| invalid(format!("the request is not gzip: {error}")))?;
     }
     Ok(Box::new(start(sources, tree, turn, &[], &request).await?))
 }
 
-pub(super) async fn advertise(sources: &Sources, reader: &Pusher, tree: TreeKind) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn advertise(
+    sources: &Sources,
+    reader: &Pusher,
+    tree: TreeKind,
+) -> Result<Vec<u8>, ApiError> {
     let turn = sources.turn_to_read(reader, tree).await?;
     let mut refs = Vec::new();
-    start(sources, tree, turn, &["--advertise-refs"], &[]).await?.read_to_end(&mut refs).await.map_err(failure)?;
+    start(sources, tree, turn, &["--advertise-refs"], &[])
+        .await?
+        .read_to_end(&mut refs)
+        .await
+        .map_err(failure)?;
     Ok(refs)
 }
 
@@ -80,16 +91,25 @@ async fn start(
 ) -> Result<Output, ApiError> {
     let branches = branches(sources, tree, Service::UploadPack).await?;
     let (dir, input) = lay_out(&branches, request).map_err(failure)?;
-    let mut command =
-        Command::from(GitRepository::open(&dir).command(&["upload-pack", "--stateless-rpc", "--strict"]));
+    let mut command = Command::from(GitRepository::open(&dir).command(&[
+        "upload-pack",
+        "--stateless-rpc",
+        "--strict",
+    ]));
     if !branches.is_empty() {
-        command
-            .env("GIT_OBJECT_DIRECTORY", git(sources.files.repository(tree)).map_err(failure)?.path().join("objects"));
+        command.env(
+            "GIT_OBJECT_DIRECTORY",
+            git(sources.files.repository(tree)).map_err(failure)?.path().join("objects"),
+        );
     }
     command.args(options).arg(dir.path()).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.kill_on_drop(true).spawn().map_err(failure)?;
     let Some(stdout) = child.stdout.take() else { unreachable!("it is piped") };
-    Ok(Output { stdout, deadline: Box::pin(tokio::time::sleep(ANSWER_WITHIN)), _owned: (child, dir, turn) })
+    Ok(Output {
+        stdout,
+        deadline: Box::pin(tokio::time::sleep(ANSWER_WITHIN)),
+        _owned: (child, dir, turn),
+    })
 }
 
 /// A repository with nothing but `branches`, and `request` as a file.
@@ -97,7 +117,8 @@ fn lay_out(branches: &BTreeMap<String, ObjectId>, request: &[u8]) -> io::Result<
     let dir = TempDir::with_prefix("saltern-refs-")?;
     let path = |name| dir.path().join(name);
     ["objects", "refs"].into_iter().try_for_each(|name| fs::create_dir(path(name)))?;
-    let head = BASE_BRANCHES.into_iter().find(|name| branches.contains_key(*name)).unwrap_or("main");
+    let head =
+        BASE_BRANCHES.into_iter().find(|name| branches.contains_key(*name)).unwrap_or("main");
     fs::write(path("HEAD"), format!("ref: refs/heads/{head}\n"))?;
     fs::write(
         path("packed-refs"),

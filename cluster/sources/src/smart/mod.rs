@@ -1,6 +1,7 @@
 //! Git's smart HTTP (gitprotocol-http(5)): `git push` and `git clone` with any master.
 //!
-//! `main`, `master` and `base` are the environment `base`; any other branch is the environment of its name.
+//! `main`, `master` and `base` are the environment `base`; any other branch is the environment of
+//! its name.
 
 mod clone;
 pub mod protocol;
@@ -52,19 +53,40 @@ pub async fn advertise(
         }
         Service::UploadPack => clone::advertise(sources, pusher, tree).await?,
     };
-    Ok([protocol::line(format!("# service={}\n", service.as_str()).as_bytes()), protocol::FLUSH.into(), refs].concat())
+    Ok([
+        protocol::line(format!("# service={}\n", service.as_str()).as_bytes()),
+        protocol::FLUSH.into(),
+        refs,
+    ]
+    .concat())
 }
 
-async fn require_any_right(sources: &Sources, pusher: &Pusher, tree: TreeKind) -> Result<(), ApiError> {
-    if pusher.grant.pushes_to(tree) { Ok(()) } else { sources.permit(pusher, tree, &Environment::base(), false).await }
+async fn require_any_right(
+    sources: &Sources,
+    pusher: &Pusher,
+    tree: TreeKind,
+) -> Result<(), ApiError> {
+    if pusher.grant.pushes_to(tree) {
+        Ok(())
+    } else {
+        sources.permit(pusher, tree, &Environment::base(), false).await
+    }
 }
 
-/// The pushed branches as a majority knows them. One that all masters have lost is left out, so that a push brings it back.
-async fn branches(sources: &Sources, tree: TreeKind, service: Service) -> Result<BTreeMap<String, ObjectId>, ApiError> {
+/// The pushed branches as a majority knows them. One that all masters have lost is left out, so
+/// that a push brings it back.
+async fn branches(
+    sources: &Sources,
+    tree: TreeKind,
+    service: Service,
+) -> Result<BTreeMap<String, ObjectId>, ApiError> {
     sources.confirm().await?;
     let mut branches = BTreeMap::new();
-    for record in sources.consensus().tables().environments().into_iter().filter(|record| record.tree == tree) {
-        let pushed = record.current.sources.into_iter().find(|source| source.kind == SourceKind::Push);
+    for record in
+        sources.consensus().tables().environments().into_iter().filter(|record| record.tree == tree)
+    {
+        let pushed =
+            record.current.sources.into_iter().find(|source| source.kind == SourceKind::Push);
         if let Some((name, commit)) = pushed.and_then(|source| Some((source.name, source.commit?)))
             && !sources.is_lost(tree, &record.name).await
         {

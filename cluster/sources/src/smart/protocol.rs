@@ -1,4 +1,5 @@
-//! The lines of git's protocol, version 0 (gitprotocol-pack(5)): four hexadecimal digits of length, then the data.
+//! The lines of git's protocol, version 0 (gitprotocol-pack(5)): four hexadecimal digits of length,
+//! then the data.
 
 use saltern_wire::files::ObjectId;
 use std::collections::BTreeMap;
@@ -47,8 +48,10 @@ impl Commands {
             if let Some(rest) = bytes.strip_prefix(FLUSH) {
                 return Some((commands, rest));
             }
-            let length = usize::from_str_radix(std::str::from_utf8(bytes.get(..4)?).ok()?, 16).ok()?;
-            commands.take(std::str::from_utf8(bytes.get(4..length)?).ok()?.trim_end_matches('\n'))?;
+            let length =
+                usize::from_str_radix(std::str::from_utf8(bytes.get(..4)?).ok()?, 16).ok()?;
+            commands
+                .take(std::str::from_utf8(bytes.get(4..length)?).ok()?.trim_end_matches('\n'))?;
             bytes = &bytes[length..];
         }
         None
@@ -76,11 +79,17 @@ impl Commands {
             let verdict = match outcome {
                 Ok(_) => format!("ok {reference}\n"),
                 Err(_) if self.has_side_band => format!("ng {reference} see above\n"),
-                Err(why) => format!("ng {reference} {:.TEXT_MAX$}\n", why.replace(char::is_control, " ")),
+                Err(why) => {
+                    format!("ng {reference} {:.TEXT_MAX$}\n", why.replace(char::is_control, " "))
+                }
             };
             status.extend(line(verdict.as_bytes()));
-            let (prefix, text) = outcome.as_ref().map_or_else(|why| ("error: ", why), |text| ("", text));
-            messages.extend(text.lines().map(|text| format!("{prefix}{}\n", text.replace(char::is_control, " "))));
+            let (prefix, text) =
+                outcome.as_ref().map_or_else(|why| ("error: ", why), |text| ("", text));
+            messages.extend(
+                text.lines()
+                    .map(|text| format!("{prefix}{}\n", text.replace(char::is_control, " "))),
+            );
         }
         status.extend(FLUSH);
         if self.has_side_band {
@@ -103,8 +112,10 @@ fn band(number: u8, data: &[u8]) -> Vec<u8> {
 pub(super) fn advertise(branches: &BTreeMap<String, ObjectId>) -> Vec<u8> {
     let mut refs = branches.iter().map(|(name, id)| format!("{id} refs/heads/{name}"));
     let first = refs.next().unwrap_or_else(|| format!("{ABSENT} capabilities^{{}}"));
-    let first = format!("{first}\0report-status delete-refs side-band-64k ofs-delta object-format=sha1");
-    let lines = std::iter::once(first).chain(refs).flat_map(|text| line(format!("{text}\n").as_bytes()));
+    let first =
+        format!("{first}\0report-status delete-refs side-band-64k ofs-delta object-format=sha1");
+    let lines =
+        std::iter::once(first).chain(refs).flat_map(|text| line(format!("{text}\n").as_bytes()));
     lines.chain(FLUSH.iter().copied()).collect()
 }
 
@@ -135,8 +146,10 @@ mod tests {
 
         let (commands, pack) = Commands::parse(&bytes).unwrap();
 
-        let updates =
-            vec![update("refs/heads/dev", None, Some(NEW)), update("refs/heads/main", Some(OLD), None)];
+        let updates = vec![
+            update("refs/heads/dev", None, Some(NEW)),
+            update("refs/heads/main", Some(OLD), None),
+        ];
         assert_eq!(commands, Commands { updates, has_side_band: true, is_shallow: true });
         assert_eq!(pack, b"PACK");
     }
@@ -183,13 +196,19 @@ mod tests {
 
         let report = commands.report(&[Err("no".into())]);
 
-        assert_eq!(report, b"000f\x02error: no\n002a\x01000eunpack ok\n0013ng a see above\n00000000");
+        assert_eq!(
+            report,
+            b"000f\x02error: no\n002a\x01000eunpack ok\n0013ng a see above\n00000000"
+        );
     }
 
     #[test]
     fn a_repository_without_branches_still_advertises_its_capabilities() {
         let text = String::from_utf8(advertise(&BTreeMap::new())).unwrap();
 
-        assert!(text[4..].starts_with(&format!("{ABSENT} capabilities^{{}}\0report-status")), "{text}");
+        assert!(
+            text[4..].starts_with(&format!("{ABSENT} capabilities^{{}}\0report-status")),
+            "{text}"
+        );
     }
 }

@@ -26,7 +26,8 @@ pub async fn receive_pack(
 ) -> Result<Vec<u8>, ApiError> {
     require_any_right(sources, pusher, tree).await?;
     let head = read_part(&mut body, COMMANDS_BYTES_MAX).await?;
-    let (commands, rest) = Commands::parse(&head).ok_or_else(|| invalid("this is no push of at most 256 refs"))?;
+    let (commands, rest) =
+        Commands::parse(&head).ok_or_else(|| invalid("this is no push of at most 256 refs"))?;
     if commands.updates.is_empty() {
         // Git tries its credentials this way before it sends a large pack.
         return Ok(Vec::new());
@@ -38,9 +39,12 @@ pub async fn receive_pack(
 
 fn in_words(outcome: Result<Pushed, ApiError>) -> Result<String, String> {
     match outcome {
-        Ok(pushed) => {
-            Ok(pushed.warnings.iter().map(|text| format!("warning: {text}\n")).chain([pushed.to_string()]).collect())
-        }
+        Ok(pushed) => Ok(pushed
+            .warnings
+            .iter()
+            .map(|text| format!("warning: {text}\n"))
+            .chain([pushed.to_string()])
+            .collect()),
         Err(failure) if failure.code == ApiErrorCode::Unknown => {
             Err("the outcome is unknown: push again, to any master".into())
         }
@@ -75,15 +79,18 @@ impl Push<'_> {
         let _writing = sources.files.writing(tree).await;
         // The client may have taken long, so the room is measured again.
         let room = Room::of(sources, tree, Some(&pusher.actor)).await?;
-        let may_push =
-            |(_, environment): (&str, Environment)| pusher.grant.may_push("", tree, &environment, false).is_ok();
-        let needs_pack =
-            |update: &Update| update.new.is_some() && environment_of(&update.reference).is_ok_and(may_push);
+        let may_push = |(_, environment): (&str, Environment)| {
+            pusher.grant.may_push("", tree, &environment, false).is_ok()
+        };
+        let needs_pack = |update: &Update| {
+            update.new.is_some() && environment_of(&update.reference).is_ok_and(may_push)
+        };
         if commands.updates.iter().any(needs_pack)
             && let Err(mut failure) = self.store(pack, &room).await
         {
             if commands.is_shallow {
-                failure.message += "\nthis clone is shallow: run `git fetch --unshallow`, then push again";
+                failure.message +=
+                    "\nthis clone is shallow: run `git fetch --unshallow`, then push again";
             }
             return Err(failure);
         }
@@ -119,13 +126,16 @@ impl Push<'_> {
             notes: Vec::new(),
         };
         if let Some(new) = update.new {
-            // The size of a layer is known only once it is stored, so the layers of earlier branches are judged here.
+            // The size of a layer is known only once it is stored, so the layers of earlier
+            // branches are judged here.
             room.reserve(0)?;
-            let Imported { layer, subject, notes, stored_bytes, is_fast_forward } =
-                sources.walk(tree, Some(&pusher.actor), move |repository| import(repository, old, new)).await?;
+            let Imported { layer, subject, notes, stored_bytes, is_fast_forward } = sources
+                .walk(tree, Some(&pusher.actor), move |repository| import(repository, old, new))
+                .await?;
             room.record(stored_bytes);
             let rank = sources.config.rank(tree, kind, 0);
-            let source = Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
+            let source =
+                Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
             let forced = !is_fast_forward || self.disables_top_file(&change.environment);
             change = Change { sources: vec![source], subject, notes, forced, ..change };
         }
@@ -133,23 +143,33 @@ impl Push<'_> {
         sources.publish(change).await
     }
 
-    /// Whether this is the first push to a pillar that came from configured sources alone. Its own top file then counts no more.
+    /// Whether this is the first push to a pillar that came from configured sources alone. Its own
+    /// top file then counts no more.
     fn disables_top_file(&self, environment: &Environment) -> bool {
         let is_configured = |source: &Source| source.kind.is_configured();
         let current = self.sources.current(self.tree, environment);
-        self.tree == TreeKind::Pillar && current.is_some_and(|current| current.sources.iter().all(is_configured))
+        self.tree == TreeKind::Pillar
+            && current.is_some_and(|current| current.sources.iter().all(is_configured))
     }
 
     /// The source that `update` replaces, if the branch stands where the client believes.
-    async fn replaced(&self, branch: &str, environment: &Environment, update: &Update) -> Result<Vec<Source>, ApiError> {
+    async fn replaced(
+        &self,
+        branch: &str,
+        environment: &Environment,
+        update: &Update,
+    ) -> Result<Vec<Source>, ApiError> {
         let Self { sources, tree, .. } = *self;
         sources.confirm().await?;
         let seen = sources.of_kind(tree, environment, SourceKind::Push);
         if let Some(Source { name, .. }) = seen.iter().find(|source| source.name != branch) {
-            return Err(invalid(format!("{tree}/{environment} follows the branch {name}: push {branch}:{name}")));
+            return Err(invalid(format!(
+                "{tree}/{environment} follows the branch {name}: push {branch}:{name}"
+            )));
         }
         let stands = seen.first().and_then(|source| source.commit);
-        if stands != update.old && stands != update.new && !sources.is_lost(tree, environment).await {
+        if stands != update.old && stands != update.new && !sources.is_lost(tree, environment).await
+        {
             let current = sources.current(tree, environment);
             if let Some(current) = current.as_ref().filter(|_| update.old.is_none()) {
                 // The branch was not advertised if this master lacks it.
@@ -161,13 +181,21 @@ impl Push<'_> {
     }
 }
 
-fn import(repository: &Arc<dyn Repository>, old: Option<ObjectId>, new: ObjectId) -> Result<Imported, RepositoryError> {
+fn import(
+    repository: &Arc<dyn Repository>,
+    old: Option<ObjectId>,
+    new: ObjectId,
+) -> Result<Imported, RepositoryError> {
     if !repository.missing(&[new])?.is_empty() {
-        return Err(RepositoryError::Refused(format!("the push lacks the commit {new}: push again")));
+        return Err(RepositoryError::Refused(format!(
+            "the push lacks the commit {new}: push again"
+        )));
     }
     let subject = read_commit(&**repository, new)?.subject;
     let is_fast_forward = match old {
-        Some(old) => repository.missing(&[old])?.is_empty() && git(repository)?.is_ancestor(old, new)?,
+        Some(old) => {
+            repository.missing(&[old])?.is_empty() && git(repository)?.is_ancestor(old, new)?
+        }
         None => true,
     };
     let layer::Imported { layer, notes, stored_bytes } =
@@ -176,11 +204,17 @@ fn import(repository: &Arc<dyn Repository>, old: Option<ObjectId>, new: ObjectId
 }
 
 fn environment_of(reference: &str) -> Result<(&str, Environment), ApiError> {
-    let is_git_name =
-        |name: &&str| !name.contains("..") && !name.ends_with('.') && !name.ends_with(".lock") && *name != "HEAD";
+    let is_git_name = |name: &&str| {
+        !name.contains("..") && !name.ends_with('.') && !name.ends_with(".lock") && *name != "HEAD"
+    };
     let branch = reference.strip_prefix("refs/heads/").filter(is_git_name);
-    let branch = branch.ok_or_else(|| invalid(format!("{reference} is no branch: masters keep only branches")))?;
-    Ok((branch, Environment::new(if BASE_BRANCHES.contains(&branch) { "base" } else { branch }).map_err(invalid)?))
+    let branch = branch
+        .ok_or_else(|| invalid(format!("{reference} is no branch: masters keep only branches")))?;
+    Ok((
+        branch,
+        Environment::new(if BASE_BRANCHES.contains(&branch) { "base" } else { branch })
+            .map_err(invalid)?,
+    ))
 }
 
 #[cfg(test)]

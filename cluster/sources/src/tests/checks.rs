@@ -55,7 +55,8 @@ async fn a_large_sls_file_is_accepted_with_a_warning_that_it_was_not_checked() {
 async fn a_pointer_of_git_lfs_is_refused() {
     let fixture = Fixture::start().await;
     let digest = "0".repeat(64);
-    let pointer = format!("version https://git-lfs.github.com/spec/v1\noid sha256:{digest}\nsize 9\n");
+    let pointer =
+        format!("version https://git-lfs.github.com/spec/v1\noid sha256:{digest}\nsize 9\n");
 
     let error = fixture.publish(SourceKind::Push, &[("app.deb", &pointer)]).await.unwrap_err();
 

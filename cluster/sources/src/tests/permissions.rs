@@ -54,7 +54,9 @@ async fn the_first_upload_above_other_sources_needs_the_permission_to_force() {
 
 #[tokio::test(start_paused = true)]
 async fn a_viewer_reads_files_but_not_pillar() {
-    for (tree, expected) in [(TreeKind::Files, Ok(1)), (TreeKind::Pillar, Err(ApiErrorCode::Forbidden))] {
+    for (tree, expected) in
+        [(TreeKind::Files, Ok(1)), (TreeKind::Pillar, Err(ApiErrorCode::Forbidden))]
+    {
         let fixture = Fixture::with_config(tree, SourcesConfig::default()).await;
         fixture.publish(SourceKind::Push, &[("motd", "hello")]).await.unwrap();
         let reader = with_grant(Grant::viewer());

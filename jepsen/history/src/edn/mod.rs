@@ -1,24 +1,30 @@
-//! Histories as Jepsen writes them: EDN, one map a line, an invocation and a completion for every operation.
+//! Histories as Jepsen writes them: EDN, one map a line, an invocation and a completion for every
+//! operation.
 //!
 //! ```text
 //!   {:index 0, :type :invoke, :process 0, :f :set_register, :value 7, :key "r", :time 5, …}
 //!   {:index 1, :type :ok,     :process 0, :f :set_register, :value 7, :key "r", :time 9, …}
 //! ```
 //!
-//! * `:type` is `:ok`, `:fail` for a refusal (it did not happen) and `:info` for an outcome that the client never learned. Those stand
+//! * `:type` is `:ok`, `:fail` for a refusal (it did not happen) and `:info` for an outcome that
+//!   the client never learned. Those stand
 //! at the   end, where they may still happen.
-//! * `:process` is a number. A client gets a new one after an unknown outcome and wherever its operations overlap, so that every
-//!   process does one thing after another. Faults and phases are of the process `:nemesis`.
-//! * `:value` is the argument at the begin and what was observed at the end. Appends and reads of lists are transactions in Elle's
-//!   form, `:f :txn, :value [[:append "1/a" 5] [:r "1/b" [1 2]]]`, so that its list-append checker reads the file as it is.
-//! * Whatever else Saltern's line has stands under keys of its own ([`OWN`]), so that [`read`] gives back the same history.
+//! * `:process` is a number. A client gets a new one after an unknown outcome and wherever its
+//!   operations overlap, so that every process does one thing after another. Faults and phases are
+//!   of the process `:nemesis`.
+//! * `:value` is the argument at the begin and what was observed at the end. Appends and reads of
+//!   lists are transactions in Elle's form, `:f :txn, :value [[:append "1/a" 5] [:r "1/b" [1 2]]]`,
+//!   so that its list-append checker reads the file as it is.
+//! * Whatever else Saltern's line has stands under keys of its own ([`OWN`]), so that [`read`]
+//!   gives back the same history.
 
 use crate::{NEVER, Op, Operation};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// Keys that Jepsen does not know: the line's number, the client's name, and the operation as it stands in JSON lines.
+/// Keys that Jepsen does not know: the line's number, the client's name, and the operation as it
+/// stands in JSON lines.
 pub const OWN: [&str; 5] = ["line", "client", "deed", "ver", "begun"];
 
 /// Why a text is no history.
@@ -34,7 +40,8 @@ pub enum EdnError {
     },
     /// A completion that is no operation of ours.
     #[error(
-        "completion {index} has no operation of Saltern in it ({cause}); is it a history that saltern-jepsen wrote?"
+        "completion {index} has no operation of Saltern in it ({cause}); \
+         is it a history that saltern-jepsen wrote?"
     )]
     Foreign {
         /// Its index.
@@ -57,7 +64,10 @@ struct Moment<'a> {
 
 /// Writes a history.
 pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
-    let newest = operations.iter().map(|operation| operation.begun_ns.max(operation.ended().unwrap_or(0))).max();
+    let newest = operations
+        .iter()
+        .map(|operation| operation.begun_ns.max(operation.ended().unwrap_or(0)))
+        .max();
     let last_ns = newest.unwrap_or_default();
     let mut moments = Vec::with_capacity(2 * operations.len());
     for (line, operation) in operations.iter().enumerate() {
@@ -66,7 +76,9 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
         let at_ns = operation.ended().map_or(last_ns, |end| end.max(at_ns));
         moments.push(Moment { at_ns, end: true, line, operation });
     }
-    moments.sort_by_key(|moment| (moment.operation.is_unknown() && moment.end, moment.at_ns, moment.end, moment.line));
+    moments.sort_by_key(|moment| {
+        (moment.operation.is_unknown() && moment.end, moment.at_ns, moment.end, moment.line)
+    });
     let mut text = String::new();
     let mut processes = Processes::default();
     for (index, moment) in moments.iter().enumerate() {
@@ -179,8 +191,12 @@ fn write_value(value: &Value, text: &mut String) {
             text.push('{');
             for (place, (key, value)) in map.iter().enumerate() {
                 text.push_str(if place > 0 { ", " } else { "" });
-                match key.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit()) && !key.is_empty() {
-                    true if !key.starts_with(|c: char| c.is_ascii_digit()) => drop(write!(text, ":{key}")),
+                match key.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
+                    && !key.is_empty()
+                {
+                    true if !key.starts_with(|c: char| c.is_ascii_digit()) => {
+                        drop(write!(text, ":{key}"))
+                    }
                     _ => drop(write!(text, "{}", Value::String(key.clone()))),
                 }
                 text.push(' ');
@@ -194,9 +210,9 @@ fn write_value(value: &Value, text: &mut String) {
 fn is_keyword(name: &str) -> bool {
     let known = [":invoke", ":ok", ":fail", ":info", ":nemesis", ":append", ":r"];
     known.contains(&name)
-        || name
-            .strip_prefix(':')
-            .is_some_and(|rest| rest.chars().all(|c| c.is_ascii_lowercase() || c == '-') && !rest.is_empty())
+        || name.strip_prefix(':').is_some_and(|rest| {
+            rest.chars().all(|c| c.is_ascii_lowercase() || c == '-') && !rest.is_empty()
+        })
 }
 
 /// Reads a history that [`write()`] wrote.
@@ -208,7 +224,10 @@ pub fn read(text: &str) -> Result<Vec<Operation>, EdnError> {
         let entry = parser.value()?;
         if entry.get("deed").is_some() {
             let foreign = |cause: String| EdnError::Foreign { index, cause };
-            let line = entry.get("line").and_then(Value::as_u64).ok_or_else(|| foreign("no :line".into()))?;
+            let line = entry
+                .get("line")
+                .and_then(Value::as_u64)
+                .ok_or_else(|| foreign("no :line".into()))?;
             operations.insert(line, operation(&entry).map_err(foreign)?);
         }
         index += 1;
@@ -243,7 +262,11 @@ const DEPTH_MAX: usize = 32;
 impl Parser<'_> {
     /// Whether something is left after spaces and commas.
     fn skip_space(&mut self) -> bool {
-        while self.bytes.get(self.at).is_some_and(|byte| byte.is_ascii_whitespace() || *byte == b',') {
+        while self
+            .bytes
+            .get(self.at)
+            .is_some_and(|byte| byte.is_ascii_whitespace() || *byte == b',')
+        {
             self.at += 1;
         }
         self.at < self.bytes.len()
@@ -292,7 +315,9 @@ impl Parser<'_> {
                 return Ok(Value::Object(map));
             }
             let is_keyword = self.bytes[self.at] == b':';
-            let Value::String(key) = self.value_within(depth)? else { return self.wrong("a key is a word or a text") };
+            let Value::String(key) = self.value_within(depth)? else {
+                return self.wrong("a key is a word or a text");
+            };
             let key = if is_keyword { key[1..].to_owned() } else { key };
             map.insert(key, self.value_within(depth)?);
         }
@@ -324,9 +349,13 @@ impl Parser<'_> {
         let value = match word {
             "nil" => Some(Value::Null),
             _ if word.starts_with(':') => Some(json!(word)),
-            _ => serde_json::from_str(word).ok().filter(|value: &Value| value.is_number() || value.is_boolean()),
+            _ => serde_json::from_str(word)
+                .ok()
+                .filter(|value: &Value| value.is_number() || value.is_boolean()),
         };
-        let Some(value) = value else { return self.wrong("a number, a keyword, nil, true or false") };
+        let Some(value) = value else {
+            return self.wrong("a number, a keyword, nil, true or false");
+        };
         self.at += length;
         Ok(value)
     }

@@ -7,7 +7,14 @@ use adya::{History, Opts, Valid, Workload};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn operation(process: &str, op: Op, begun_ns: u64, ended_ns: i64) -> Operation {
-    Operation { process: process.into(), op, ok: ended_ns != NEVER, revision: begun_ns + 7, begun_ns, ended_ns }
+    Operation {
+        process: process.into(),
+        op,
+        ok: ended_ns != NEVER,
+        revision: begun_ns + 7,
+        begun_ns,
+        ended_ns,
+    }
 }
 
 fn some(of: &[&str]) -> BTreeSet<String> {
@@ -19,7 +26,10 @@ fn all() -> Vec<Operation> {
         token: "t\"1\\".into(),
         minions: some(&["a", ":b", "7"]),
         done: true,
-        returns: BTreeMap::from([("minion-1.x".to_owned(), ("returned".to_owned(), "ü\n".to_owned()))]),
+        returns: BTreeMap::from([(
+            "minion-1.x".to_owned(),
+            ("returned".to_owned(), "ü\n".to_owned()),
+        )]),
         missing: vec![("b".into(), "expired".into())],
     };
     let job = JobAsked { pure: true, minions: some(&["a"]), expect: "00".into(), ttl_ms: 1 };
@@ -51,7 +61,11 @@ fn all() -> Vec<Operation> {
         Op::Restart { member: text("m1"), cause: None },
         Op::Phase { phase: text("faults") },
         Op::Started { token: text("t"), minion: text("m"), times: 1 },
-        Op::BatchRan { token: text("t"), size: 1, executions: vec![Execution { minion: text("m"), start: 0, end: 1 }] },
+        Op::BatchRan {
+            token: text("t"),
+            size: 1,
+            executions: vec![Execution { minion: text("m"), start: 0, end: 1 }],
+        },
         Op::FinalJob { jid: text("1"), job: Some(seen) },
         Op::FinalKeys { keys: BTreeMap::new() },
         Op::FinalMine { counters: BTreeMap::from([(text("m"), 3)]) },
@@ -59,9 +73,11 @@ fn all() -> Vec<Operation> {
     let mut history = Vec::new();
     for (number, op) in kinds.into_iter().enumerate() {
         let at = number as u64 * 10;
-        let process = if matches!(op, Op::Strike { .. } | Op::Phase { .. }) { "nemesis" } else { "someone" };
+        let process =
+            if matches!(op, Op::Strike { .. } | Op::Phase { .. }) { "nemesis" } else { "someone" };
         // One is refused, one is never heard of, and all overlap their neighbours.
-        let mut operation = operation(process, op, at, if number == 8 { NEVER } else { at as i64 + 15 });
+        let mut operation =
+            operation(process, op, at, if number == 8 { NEVER } else { at as i64 + 15 });
         operation.ok &= number != 1;
         history.push(operation);
     }
@@ -81,7 +97,11 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
     let mut busy: BTreeSet<&str> = BTreeSet::new();
     let mut ended: BTreeSet<&str> = BTreeSet::new();
     for line in text.lines().filter(|line| !line.contains(":process :nemesis")) {
-        let process = line.split(":process ").nth(1).and_then(|rest| rest.split(',').next()).expect("a process");
+        let process = line
+            .split(":process ")
+            .nth(1)
+            .and_then(|rest| rest.split(',').next())
+            .expect("a process");
         if line.contains(":type :invoke") {
             assert!(!ended.contains(process), "{process} goes on after an unknown outcome");
             assert!(busy.insert(process), "{process} does two things at a time");
@@ -90,14 +110,17 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
             ended.extend(line.contains(":type :info").then_some(process));
         }
     }
-    let counts = [":type :invoke", ":type :fail", ":type :info"].map(|kind| text.matches(kind).count());
+    let counts =
+        [":type :invoke", ":type :fail", ":type :info"].map(|kind| text.matches(kind).count());
     // Two operations of the nemesis have an :info at either end.
     assert_eq!(counts, [23, 1, 5]);
 }
 
 #[test]
 fn a_checker_that_knows_jepsen_only_judges_the_lists() {
-    let lists = |a: &[u64], b: &[u64]| BTreeMap::from([("a".to_owned(), a.to_vec()), ("b".to_owned(), b.to_vec())]);
+    let lists = |a: &[u64], b: &[u64]| {
+        BTreeMap::from([("a".to_owned(), a.to_vec()), ("b".to_owned(), b.to_vec())])
+    };
     let append = |element, at| {
         let op = Op::Append { round: 1, element, lists: some(&["a", "b"]), jid: None };
         operation("lists", op, at, at as i64 + 5)
@@ -108,9 +131,19 @@ fn a_checker_that_knows_jepsen_only_judges_the_lists() {
         let parsed = History::from_edn(&text).expect("EDN as Jepsen writes it");
         adya::check(&parsed, Workload::ListAppend, &Opts::default())
     };
-    history.push(operation("reads", Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1, 2]) }, 30, 35));
+    history.push(operation(
+        "reads",
+        Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1, 2]) },
+        30,
+        35,
+    ));
     assert_eq!(judged(&history).valid, Valid::True);
-    history.push(operation("reads", Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1]) }, 40, 45));
+    history.push(operation(
+        "reads",
+        Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1]) },
+        40,
+        45,
+    ));
     assert_eq!(judged(&history).valid, Valid::False);
 }
 

@@ -12,15 +12,16 @@
 //!
 //! What has to hold at any moment, and not only at the end, is looked at by [`crate::watch`].
 //!
-//! A run that showed nothing is not a run that went well: [`check`] also complains when no fault was made, when no master
-//! ever led, or when fewer than 30 % of the submissions were acknowledged.
+//! A run that showed nothing is not a run that went well: [`check`] also complains when no fault
+//! was made, when no master ever led, or when fewer than 30 % of the submissions were acknowledged.
 
 use crate::history::{JobSeen, NEVER, Op, Operation};
 use saltern_history::overlap::{self, Execution, Overlap};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Part of the submissions, in percent, that must have been acknowledged for the run to say anything.
+/// Part of the submissions, in percent, that must have been acknowledged for the run to say
+/// anything.
 const ACKNOWLEDGED_PERCENT_MIN: usize = 30;
 
 /// What a history broke. Every variant names where to look.
@@ -154,33 +155,56 @@ pub enum Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Lost { what, master } => write!(f, "{what} was acknowledged and is missing on {master}"),
-            Self::RequestTwice { request, jids } => write!(f, "the request {request} has the jobs {jids:?}"),
-            Self::RefusedRan { request, jid } => write!(f, "the request {request} was refused and has the job {jid}"),
+            Self::Lost { what, master } => {
+                write!(f, "{what} was acknowledged and is missing on {master}")
+            }
+            Self::RequestTwice { request, jids } => {
+                write!(f, "the request {request} has the jobs {jids:?}")
+            }
+            Self::RefusedRan { request, jid } => {
+                write!(f, "the request {request} was refused and has the job {jid}")
+            }
             Self::StartedTwice { minion, jid } => write!(f, "{minion} started {jid} twice"),
-            Self::StartedUnknown { minion, jid } => write!(f, "{minion} started {jid}, which no master holds"),
+            Self::StartedUnknown { minion, jid } => {
+                write!(f, "{minion} started {jid}, which no master holds")
+            }
             Self::Overlap(overlap) => write!(f, "{overlap}"),
-            Self::Differs { what, masters } => write!(f, "the masters disagree about {what}: {masters}"),
+            Self::Differs { what, masters } => {
+                write!(f, "the masters disagree about {what}: {masters}")
+            }
             Self::Outcome { jid, minion, cause } => write!(f, "{minion} in {jid}: {cause}"),
-            Self::OutOfOrder { earlier, later } => write!(f, "{later} began after {earlier} was acknowledged"),
+            Self::OutOfOrder { earlier, later } => {
+                write!(f, "{later} began after {earlier} was acknowledged")
+            }
             Self::StartedEarly { minion, jid } => {
                 write!(f, "P2: {minion} started {jid} before any master had applied it")
             }
             Self::Incomplete { master, term, last, applied } => {
                 write!(
                     f,
-                    "P8: {master} leads in term {term} with a log that ends at {last}, where {applied} was applied"
+                    "P8: {master} leads in term {term} with a log that ends at {last}, \
+                     where {applied} was applied"
                 )
             }
-            Self::Diverged { index, masters } => write!(f, "P2: {masters:?} applied different entries at {index}"),
-            Self::Attached { minion, master, cause } => write!(f, "P1: {minion} attached to {master}: {cause}"),
+            Self::Diverged { index, masters } => {
+                write!(f, "P2: {masters:?} applied different entries at {index}")
+            }
+            Self::Attached { minion, master, cause } => {
+                write!(f, "P1: {minion} attached to {master}: {cause}")
+            }
             Self::MineBack { minion, master, holds, committed } => {
-                write!(f, "P6: {master} holds {holds} in the mine of {minion} where {committed} was committed")
+                write!(
+                    f,
+                    "P6: {master} holds {holds} in the mine of {minion} where {committed} was \
+                     committed"
+                )
             }
             Self::Outgrown { master, knows, stands } => {
                 write!(f, "{master} votes at feature level {stands}, and its version knows {knows}")
             }
-            Self::KeyStolen { masters } => write!(f, "P10: the disks of {masters:?} make up the key of the CA"),
+            Self::KeyStolen { masters } => {
+                write!(f, "P10: the disks of {masters:?} make up the key of the CA")
+            }
             Self::Files(cause) => write!(f, "P12: {cause}"),
             Self::Empty(cause) => write!(f, "the run shows nothing: {cause}"),
         }
@@ -221,19 +245,29 @@ impl<'a> Facts<'a> {
                     facts.rejected.insert(minion);
                 }
                 Op::Begin { masters } => facts.masters.clone_from(masters),
-                Op::Accept { .. } | Op::Reject { .. } | Op::Phase { .. } | Op::Rejoin { .. } | Op::Mine { .. } => {}
+                Op::Accept { .. }
+                | Op::Reject { .. }
+                | Op::Phase { .. }
+                | Op::Rejoin { .. }
+                | Op::Mine { .. } => {}
                 Op::Push { .. } => {}
                 Op::Submit { request, minions, jid } => {
                     facts.submits.push((operation, request, minions, jid.as_ref()));
                 }
                 Op::Start { jid } => {
                     *facts.starts.entry((process, jid)).or_default() += 1;
-                    let execution = Execution { minion: process.clone(), start: operation.begun_ns, end: u64::MAX };
+                    let execution = Execution {
+                        minion: process.clone(),
+                        start: operation.begun_ns,
+                        end: u64::MAX,
+                    };
                     facts.executions.entry(jid).or_default().push(execution);
                 }
                 Op::End { jid } => {
                     let executions = facts.executions.entry(jid).or_default();
-                    if let Some(execution) = executions.iter_mut().rfind(|execution| execution.minion == *process) {
+                    if let Some(execution) =
+                        executions.iter_mut().rfind(|execution| execution.minion == *process)
+                    {
                         execution.end = operation.begun_ns;
                     }
                 }
@@ -242,7 +276,9 @@ impl<'a> Facts<'a> {
                     facts.rotten.extend(fault.strip_prefix("rot "));
                 }
                 Op::Lead { master } => drop(facts.leaders.insert(master)),
-                Op::ReadJob { jid, job } => drop(facts.jobs.entry(jid).or_default().insert(process, job)),
+                Op::ReadJob { jid, job } => {
+                    drop(facts.jobs.entry(jid).or_default().insert(process, job))
+                }
                 Op::ReadKeys { keys } => drop(facts.keys.insert(process, keys)),
                 Op::ReadDigest { digest } => drop(facts.digests.insert(process, digest)),
             }
@@ -251,7 +287,8 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Everything that a history broke, in a fixed order; empty if it kept every promise and showed something.
+/// Everything that a history broke, in a fixed order; empty if it kept every promise and showed
+/// something.
 pub fn check(history: &[Operation]) -> Vec<Violation> {
     let facts = Facts::of(history);
     let mut found = BTreeSet::new();
@@ -269,7 +306,8 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
 fn check_worth(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let acknowledged = facts.submits.iter().filter(|(operation, ..)| operation.ok).count();
     if acknowledged * 100 < facts.submits.len() * ACKNOWLEDGED_PERCENT_MIN || acknowledged == 0 {
-        let cause = format!("{acknowledged} of {} submissions were acknowledged", facts.submits.len());
+        let cause =
+            format!("{acknowledged} of {} submissions were acknowledged", facts.submits.len());
         found.insert(Violation::Empty(cause));
     }
     if facts.faults == 0 {
@@ -281,7 +319,9 @@ fn check_worth(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     for (what, read) in [("keys", facts.keys.len()), ("digest", facts.digests.len())] {
         let masters = facts.masters.len();
         if read != masters || masters == 0 {
-            found.insert(Violation::Empty(format!("the {what} of {read} of {masters} masters were read")));
+            found.insert(Violation::Empty(format!(
+                "the {what} of {read} of {masters} masters were read"
+            )));
         }
     }
 }
@@ -295,7 +335,8 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     }
     for (operation, request, minions, jid) in &facts.submits {
         let mut jids = by_request.get(request).cloned().unwrap_or_default();
-        if let (false, true, Some(jid)) = (operation.ok, operation.ended_ns != NEVER, jids.first()) {
+        if let (false, true, Some(jid)) = (operation.ok, operation.ended_ns != NEVER, jids.first())
+        {
             found.insert(Violation::RefusedRan { request: (*request).clone(), jid: jid.clone() });
         }
         if operation.ok {
@@ -306,10 +347,16 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                 let held = held.and_then(|masters| masters.get(&master));
                 match held {
                     None => {
-                        found.insert(Violation::Lost { what: format!("the job {jid:?} of {request}"), master });
+                        found.insert(Violation::Lost {
+                            what: format!("the job {jid:?} of {request}"),
+                            master,
+                        });
                     }
                     Some(job) if job.expected != **minions => {
-                        let what = format!("the targets {minions:?} of {jid:?}, which has {:?},", job.expected);
+                        let what = format!(
+                            "the targets {minions:?} of {jid:?}, which has {:?},",
+                            job.expected
+                        );
                         found.insert(Violation::Lost { what, master });
                     }
                     Some(_) => {}
@@ -322,22 +369,26 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     }
 }
 
-/// Of two acknowledged writes, the one that began after the other had ended has the higher revision.
+/// Of two acknowledged writes, the one that began after the other had ended has the higher
+/// revision.
 fn check_order(history: &[Operation], found: &mut BTreeSet<Violation>) {
     let write = |operation: &&Operation| {
-        operation.ok && operation.revision > 0 && matches!(operation.op, Op::Submit { .. } | Op::Accept { .. })
+        operation.ok
+            && operation.revision > 0
+            && matches!(operation.op, Op::Submit { .. } | Op::Accept { .. })
     };
     let mut by_begin: Vec<&Operation> = history.iter().filter(write).collect();
     let mut by_end = by_begin.clone();
     by_begin.sort_by_key(|operation| operation.begun_ns);
     by_end.sort_by_key(|operation| operation.ended_ns);
-    let name = |operation: &Operation| format!("{:?} at revision {}", operation.op, operation.revision);
+    let name =
+        |operation: &Operation| format!("{:?} at revision {}", operation.op, operation.revision);
     let mut ended: _ = by_end.into_iter().peekable();
     let mut newest: Option<&Operation> = None;
     for later in by_begin {
-        while let Some(earlier) =
-            ended.next_if(|earlier| u64::try_from(earlier.ended_ns).is_ok_and(|end| end < later.begun_ns))
-        {
+        while let Some(earlier) = ended.next_if(|earlier| {
+            u64::try_from(earlier.ended_ns).is_ok_and(|end| end < later.begun_ns)
+        }) {
             if newest.is_none_or(|newest| earlier.revision > newest.revision) {
                 newest = Some(earlier);
             }
@@ -363,7 +414,8 @@ fn check_starts(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 
 fn check_batches(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     for (jid, executions) in &facts.executions {
-        let size = facts.jobs.get(jid).and_then(|masters| masters.values().find_map(|job| job.batch_size));
+        let size =
+            facts.jobs.get(jid).and_then(|masters| masters.values().find_map(|job| job.batch_size));
         if let Some(size) = size
             && let Err(overlap) = overlap::check(jid, size, executions)
         {
@@ -376,18 +428,29 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     for (jid, masters) in &facts.jobs {
         for job in masters.values() {
             let mut wrong = |minion: &String, cause: String| {
-                found.insert(Violation::Outcome { jid: (*jid).clone(), minion: minion.clone(), cause });
+                found.insert(Violation::Outcome {
+                    jid: (*jid).clone(),
+                    minion: minion.clone(),
+                    cause,
+                });
             };
-            let waits =
-                |(minion, state): (&String, &String)| state == "waiting" && facts.rotten.contains(minion.as_str());
-            // A batch pauses when it loses a minion that may be running, and no simulated operator resumes it.
+            let waits = |(minion, state): (&String, &String)| {
+                state == "waiting" && facts.rotten.contains(minion.as_str())
+            };
+            // A batch pauses when it loses a minion that may be running, and no simulated operator
+            // resumes it.
             let pauses = |(minion, state): (&String, &String)| {
                 let was_lost = state == "unreachable" || job.returns.contains_key(minion);
                 job.paused && was_lost && facts.rotten.contains(minion.as_str())
             };
-            let waits_for_rotten = job.progress.iter().any(waits) || job.progress.iter().any(pauses);
-            for minion in job.expected.symmetric_difference(&job.progress.keys().cloned().collect()) {
-                wrong(minion, "it is targeted and has no state, or has one and is not targeted".into());
+            let waits_for_rotten =
+                job.progress.iter().any(waits) || job.progress.iter().any(pauses);
+            for minion in job.expected.symmetric_difference(&job.progress.keys().cloned().collect())
+            {
+                wrong(
+                    minion,
+                    "it is targeted and has no state, or has one and is not targeted".into(),
+                );
             }
             for minion in job.returns.keys().filter(|minion| !job.expected.contains(*minion)) {
                 wrong(minion, "it returned and is not targeted".into());
@@ -396,16 +459,24 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                 let returned = job.returns.contains_key(minion);
                 let started = facts.starts.contains_key(&(minion, *jid));
                 match state.as_str() {
-                    "returned" | "failed" if !returned => wrong(minion, format!("it is {state} without a return")),
-                    "returned" if !started && !job.pure => wrong(minion, "it returned and never started".into()),
-                    "interrupted" if !returned => wrong(minion, "it is interrupted without a return".into()),
+                    "returned" | "failed" if !returned => {
+                        wrong(minion, format!("it is {state} without a return"))
+                    }
+                    "returned" if !started && !job.pure => {
+                        wrong(minion, "it returned and never started".into())
+                    }
+                    "interrupted" if !returned => {
+                        wrong(minion, "it is interrupted without a return".into())
+                    }
                     "returned" | "failed" | "interrupted" => {}
-                    // A minion that started it had accepted it, and its answer replaces whatever the truth thought meanwhile.
+                    // A minion that started it had accepted it, and its answer replaces whatever
+                    // the truth thought meanwhile.
                     "expired" if job.may_expire && !started && !returned => {}
-                    // A minion that lost its journal is a new incarnation: masters do not ask it for what the old one owed.
+                    // A minion that lost its journal is a new incarnation: masters do not ask it
+                    // for what the old one owed.
                     "unreachable" if facts.rotten.contains(minion.as_str()) => {}
-                    // It also takes no job from before the first keepalive that told it the time: such a job
-                    // waits until its time to live is over.
+                    // It also takes no job from before the first keepalive that told it the time:
+                    // such a job waits until its time to live is over.
                     "waiting" if facts.rotten.contains(minion.as_str()) => {}
                     // Its place in a batch is taken as long.
                     "held" if waits_for_rotten => {}
@@ -415,10 +486,15 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             if !job.done && !waits_for_rotten {
                 wrong(&"all".into(), "the job is not done".into());
             }
-            // An outcome that rotted on its way is told as interrupted, and may have been recorded before.
-            let is_rotten = job.expected.iter().any(|minion| facts.rotten.contains(minion.as_str()));
+            // An outcome that rotted on its way is told as interrupted, and may have been recorded
+            // before.
+            let is_rotten =
+                job.expected.iter().any(|minion| facts.rotten.contains(minion.as_str()));
             if job.conflicts > 0 && !job.pure && !is_rotten {
-                wrong(&"some".into(), format!("{} answers contradict the recorded ones", job.conflicts));
+                wrong(
+                    &"some".into(),
+                    format!("{} answers contradict the recorded ones", job.conflicts),
+                );
             }
         }
     }
@@ -426,7 +502,10 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 
 fn check_keys(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     for (master, keys) in &facts.keys {
-        let wanted = [(&facts.accepted, "accepted", "acceptance"), (&facts.rejected, "rejected", "rejection")];
+        let wanted = [
+            (&facts.accepted, "accepted", "acceptance"),
+            (&facts.rejected, "rejected", "rejection"),
+        ];
         for (minions, wanted, word) in wanted {
             for minion in minions {
                 if keys.get(*minion).is_none_or(|state| state != wanted) {
@@ -452,7 +531,11 @@ fn check_agreement(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         }
         compare(format!("the job {jid}"), values, format!("{masters:?}"));
     }
-    compare("keys".into(), facts.keys.values().map(|keys| format!("{keys:?}")).collect(), format!("{:?}", facts.keys));
+    compare(
+        "keys".into(),
+        facts.keys.values().map(|keys| format!("{keys:?}")).collect(),
+        format!("{:?}", facts.keys),
+    );
     let digests = facts.digests.values().map(|digest| (*digest).clone()).collect();
     compare("their rows".into(), digests, format!("{:?}", facts.digests));
 }

@@ -11,7 +11,9 @@ fn names(of: &[&str]) -> BTreeSet<String> {
 }
 
 fn job(request: &str) -> JobSeen {
-    let state = |state: &str| ["minion-1", "minion-2"].map(|minion| (minion.to_owned(), state.to_owned())).into();
+    let state = |state: &str| {
+        ["minion-1", "minion-2"].map(|minion| (minion.to_owned(), state.to_owned())).into()
+    };
     JobSeen {
         request: request.into(),
         pure: false,
@@ -26,7 +28,13 @@ fn job(request: &str) -> JobSeen {
     }
 }
 
-fn submit(request: &str, jid: Option<&str>, revision: u64, begun_ns: u64, ended_ns: i64) -> Operation {
+fn submit(
+    request: &str,
+    jid: Option<&str>,
+    revision: u64,
+    begun_ns: u64,
+    ended_ns: i64,
+) -> Operation {
     let minions = names(&["minion-1", "minion-2"]);
     let op = Op::Submit { request: request.into(), minions, jid: jid.map(str::to_owned) };
     Operation { process: "operator-1".into(), op, ok: jid.is_some(), revision, begun_ns, ended_ns }
@@ -58,7 +66,10 @@ fn expect(words: &str, change: impl FnOnce(&mut Vec<Operation>)) {
     let mut history = good();
     change(&mut history);
     let found: Vec<String> = check(&history).iter().map(ToString::to_string).collect();
-    assert!(found.iter().any(|complaint| complaint.contains(words)), "{words:?} is not among {found:#?}");
+    assert!(
+        found.iter().any(|complaint| complaint.contains(words)),
+        "{words:?} is not among {found:#?}"
+    );
 }
 
 fn each_job(history: &mut [Operation], mut change: impl FnMut(&mut JobSeen)) {
@@ -106,7 +117,10 @@ fn a_second_start_is_found() {
     });
     expect("which no master holds", |history| {
         let op = Op::Start { jid: "20261123000000000201".into() };
-        history.push(Operation { op, ..history[position(history, |op| matches!(op, Op::Start { .. }))].clone() });
+        history.push(Operation {
+            op,
+            ..history[position(history, |op| matches!(op, Op::Start { .. }))].clone()
+        });
     });
 }
 
@@ -143,11 +157,17 @@ fn an_outcome_that_does_not_fit_is_found() {
     expect("at the end it is waiting", |history| {
         each_job(history, |job| drop(job.progress.insert("minion-2".into(), "waiting".into())));
     });
-    expect("has no state", |history| each_job(history, |job| drop(job.progress.remove("minion-2"))));
-    expect("without a return", |history| each_job(history, |job| drop(job.returns.remove("minion-2"))));
+    expect("has no state", |history| {
+        each_job(history, |job| drop(job.progress.remove("minion-2")))
+    });
+    expect("without a return", |history| {
+        each_job(history, |job| drop(job.returns.remove("minion-2")))
+    });
     expect("contradict", |history| each_job(history, |job| job.conflicts = 1));
     expect("is not done", |history| each_job(history, |job| job.done = false));
-    expect("never started", |history| history.retain(|operation| !matches!(operation.op, Op::Start { .. })));
+    expect("never started", |history| {
+        history.retain(|operation| !matches!(operation.op, Op::Start { .. }))
+    });
     let expired = |history: &mut Vec<Operation>, may_expire| {
         each_job(history, |job| {
             job.may_expire = may_expire;
@@ -162,7 +182,9 @@ fn an_outcome_that_does_not_fit_is_found() {
     assert_eq!(check(&unstarted).len(), 1, "its time has not ended");
     expired(&mut unstarted, true);
     assert_eq!(check(&unstarted), [], "no master offered it in time");
-    expect("which has", |history| each_job(history, |job| job.expected.retain(|minion| minion != "minion-2")));
+    expect("which has", |history| {
+        each_job(history, |job| job.expected.retain(|minion| minion != "minion-2"))
+    });
 }
 
 #[test]
@@ -180,12 +202,17 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
     forgets(&mut rotten);
     let fault = position(&rotten, |op| matches!(op, Op::Fault { .. }));
     rotten[fault].op = Op::Fault { fault: "rot minion-1".into() };
-    assert!(matches!(check(&rotten).as_slice(), [Violation::Outcome { minion, .. }] if minion == "minion-2"));
+    assert!(
+        matches!(check(&rotten).as_slice(), [Violation::Outcome { minion, .. }] if minion == "minion-2")
+    );
     rotten[fault].op = Op::Fault { fault: "rot minion-2".into() };
     assert_eq!(check(&rotten), []);
     let start = position(&rotten, |op| matches!(op, Op::Start { .. }));
     rotten.push(rotten[start].clone());
-    assert!(matches!(check(&rotten).as_slice(), [Violation::StartedTwice { .. }]), "not even with a rotten journal");
+    assert!(
+        matches!(check(&rotten).as_slice(), [Violation::StartedTwice { .. }]),
+        "not even with a rotten journal"
+    );
 }
 
 #[test]
@@ -234,7 +261,9 @@ fn writes_out_of_order_are_found() {
 #[test]
 fn a_run_that_shows_nothing_is_no_success() {
     assert!(check(&[]).len() >= 3);
-    expect("no fault was made", |history| history.retain(|operation| !matches!(operation.op, Op::Fault { .. })));
+    expect("no fault was made", |history| {
+        history.retain(|operation| !matches!(operation.op, Op::Fault { .. }))
+    });
     expect("of 2 submissions", |history| {
         let at = position(history, |op| matches!(op, Op::Submit { .. }));
         history.remove(at);
@@ -256,8 +285,12 @@ fn a_forgotten_rejection_is_found() {
             }
         }
     };
-    expect("the rejection of stranger was acknowledged and is missing on m1", |history| reject(history, None));
-    expect("the rejection of stranger was acknowledged", |history| reject(history, Some("pending")));
+    expect("the rejection of stranger was acknowledged and is missing on m1", |history| {
+        reject(history, None)
+    });
+    expect("the rejection of stranger was acknowledged", |history| {
+        reject(history, Some("pending"))
+    });
     let mut kept = good();
     reject(&mut kept, Some("rejected"));
     assert_eq!(check(&kept), []);
@@ -279,7 +312,11 @@ fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
         let second = position(history, |op| matches!(op, Op::Start { .. })) + 1;
         history[second].begun_ns = 40;
 
-        let end = Operation { op: Op::End { jid: JID.into() }, begun_ns: first_ends_ns, ..history[second - 1].clone() };
+        let end = Operation {
+            op: Op::End { jid: JID.into() },
+            begun_ns: first_ends_ns,
+            ..history[second - 1].clone()
+        };
         history.push(end);
     };
 

@@ -22,7 +22,9 @@ impl Meta {
     pub(super) fn run(&self) -> ExitCode {
         let seeds = self.seed..self.seed.saturating_add(self.count);
         let all: Vec<Options> = seeds
-            .flat_map(|seed| [Nemesis::Classic, Nemesis::Full].map(|nemesis| Options::new(nemesis, seed)))
+            .flat_map(|seed| {
+                [Nemesis::Classic, Nemesis::Full].map(|nemesis| Options::new(nemesis, seed))
+            })
             .map(|options| Options { faults: self.steps, ..options })
             .collect();
         let wrong = differing(&all);

@@ -1,4 +1,5 @@
-//! The subcommands of `saltern-sim`, one a file. Exit codes: 0 everything held · 1 something did not.
+//! The subcommands of `saltern-sim`, one a file. Exit codes: 0 everything held · 1 something did
+//! not.
 
 mod meta;
 mod planted;
@@ -8,7 +9,11 @@ use clap::Parser;
 use std::process::ExitCode;
 
 #[derive(Parser)]
-#[command(name = "saltern-sim", version, about = "Simulates whole clusters, so that every fault repeats")]
+#[command(
+    name = "saltern-sim",
+    version,
+    about = "Simulates whole clusters, so that every fault repeats"
+)]
 enum Command {
     /// Whole clusters in one thread, each from one seed, broken in every way while jobs run
     Run(run::Simulation),

@@ -23,8 +23,11 @@ pub(super) struct Planted {
 impl Planted {
     /// Prints one row of the table in RESULTS.md for each.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
-        let named: Vec<Hunt> =
-            self.names.iter().map(|name| planted::by_name(name).map(Hunt::of)).collect::<Result<_, _>>()?;
+        let named: Vec<Hunt> = self
+            .names
+            .iter()
+            .map(|name| planted::by_name(name).map(Hunt::of))
+            .collect::<Result<_, _>>()?;
         let hunts = if named.is_empty() { HUNTS.to_vec() } else { named };
         let program = std::env::current_exe().context("where this program is")?;
         let all = hunts.len();

@@ -1,7 +1,8 @@
 //! `saltern-sim run`: simulations, one seed after another, each of many in a process of its own.
 //!
-//! The last line says how many seeds were run: without it the command was interrupted. A seed that breaks something is
-//! kept in `jepsen/seeds.txt`, where that file is there, and run by the tests for ever.
+//! The last line says how many seeds were run: without it the command was interrupted. A seed that
+//! breaks something is kept in `jepsen/seeds.txt`, where that file is there, and run by the tests
+//! for ever.
 
 use crate::many::{Outcome, outcome_of, run_apart};
 use crate::plan::FAULTS_DEFAULT;
@@ -24,7 +25,8 @@ pub(super) struct Simulation {
     /// How many faults are made in each run
     #[arg(long, default_value_t = FAULTS_DEFAULT)]
     steps: usize,
-    /// What sort of plan, and of cluster: full, classic, wide, power, elections, votes, leaders, minions, clocks, snapshots, rot, wipe, files, rollback or revocations
+    /// What sort of plan, and of cluster: full, classic, wide, power, elections, votes, leaders,
+    /// minions, clocks, snapshots, rot, wipe, files, rollback or revocations
     #[arg(long, default_value_t = Nemesis::Full)]
     nemesis: Nemesis,
     /// Breaks something on purpose first, by its name
@@ -50,7 +52,8 @@ const SEEDS: &str = "jepsen/seeds.txt";
 impl Simulation {
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         let bug = self.planted.as_deref().map(planted::by_name).transpose()?;
-        let of_seed = |seed| Options { seed, faults: self.steps, nemesis: self.nemesis, planted: bug };
+        let of_seed =
+            |seed| Options { seed, faults: self.steps, nemesis: self.nemesis, planted: bug };
         if self.outcome {
             let outcome = self.one(of_seed(self.seed))?;
             println!("{}", process::line(&outcome));
@@ -79,7 +82,8 @@ impl Simulation {
         Ok(first)
     }
 
-    /// With several seeds each runs in its own process, so that an abort ends no other; a child process returns no history.
+    /// With several seeds each runs in its own process, so that an abort ends no other; a child
+    /// process returns no history.
     fn once(&self, options: Options) -> anyhow::Result<Outcome> {
         if self.count > 1 && self.history.is_none() {
             let program = std::env::current_exe().context("where this program is")?;
@@ -87,18 +91,21 @@ impl Simulation {
         }
         let done = run_apart(options);
         if let (Some(path), Ok(run)) = (&self.history, &done) {
-            std::fs::write(path, history::to_bytes(&run.history)).with_context(|| path.display().to_string())?;
+            std::fs::write(path, history::to_bytes(&run.history))
+                .with_context(|| path.display().to_string())?;
         }
         Ok(outcome_of(options, &done))
     }
 
-    /// Prints what came of a seed. One that broke something is kept, and the command that repeats it is printed.
+    /// Prints what came of a seed. One that broke something is kept, and the command that repeats
+    /// it is printed.
     fn tell(&self, outcome: &Outcome) -> anyhow::Result<()> {
         let Outcome { options, operations, broken, .. } = outcome;
         let shape = Shape::of(options.nemesis, options.seed);
         let seconds = outcome.simulated.as_secs();
         println!(
-            "seed {} ({shape}): {operations} operations in {seconds} simulated seconds, {} violations",
+            "seed {} ({shape}): {operations} operations in {seconds} simulated seconds, \
+             {} violations",
             options.seed,
             broken.len()
         );

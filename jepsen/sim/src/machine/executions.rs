@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The jobs that run on one minion. Clones share them, and they outlive a boot so that a crash can end them.
+/// The jobs that run on one minion. Clones share them, and they outlive a boot so that a crash can
+/// end them.
 #[derive(Clone)]
 pub(super) struct Executions {
     minion: String,
@@ -22,8 +23,13 @@ impl Executions {
         Self { minion, history, running: Arc::default() }
     }
 
-    /// Records the start of `jid` now, and returns a future that awaits `run` and then records the end.
-    pub(super) fn record(&self, jid: JobId, run: BoxFuture<'static, Outcome>) -> BoxFuture<'static, Outcome> {
+    /// Records the start of `jid` now, and returns a future that awaits `run` and then records the
+    /// end.
+    pub(super) fn record(
+        &self,
+        jid: JobId,
+        run: BoxFuture<'static, Outcome>,
+    ) -> BoxFuture<'static, Outcome> {
         self.running.lock().insert(jid);
         self.history.note(&self.minion, Op::Start { jid: jid.to_string() }, 0, simulated_now());
 

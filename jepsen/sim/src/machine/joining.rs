@@ -1,5 +1,5 @@
-//! Retries requests at any live master until they succeed or are refused for good: membership changes, and fresh ids for masters whose
-//! disks were damaged.
+//! Retries requests at any live master until they succeed or are refused for good: membership
+//! changes, and fresh ids for masters whose disks were damaged.
 
 use crate::machine::Master;
 use crate::requests::{Answered, Ask, Requests, Ticket};
@@ -100,13 +100,17 @@ impl Joining {
         match &self.phase {
             Phase::Pause { until } if now < *until => {}
             Phase::Idle | Phase::Pause { .. } => self.ask(now, masters),
-            Phase::Asked { requests, master, boot, ticket, since } => match requests.answer(*ticket) {
-                Some(told) => return self.hear(told, now),
-                None if masters[*master].boots.get() != *boot || now.saturating_sub(*since) > PATIENCE => {
-                    self.pause(now)
+            Phase::Asked { requests, master, boot, ticket, since } => {
+                match requests.answer(*ticket) {
+                    Some(told) => return self.hear(told, now),
+                    None if masters[*master].boots.get() != *boot
+                        || now.saturating_sub(*since) > PATIENCE =>
+                    {
+                        self.pause(now)
+                    }
+                    None => {}
                 }
-                None => {}
-            },
+            }
         }
         None
     }
@@ -124,21 +128,31 @@ impl Joining {
             }
             Errand::Join { token: None, .. } => Ask::Token { request: draw(&mut self.rng) },
         };
-        let living: Vec<usize> = (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
+        let living: Vec<usize> =
+            (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
         let Some(master) = living.choose(&mut self.rng).copied() else { return self.pause(now) };
-        let Some(requests) = masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests)) else {
+        let Some(requests) =
+            masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
+        else {
             return self.pause(now);
         };
         let ticket = requests.ask(ask);
-        self.phase = Phase::Asked { requests, master, boot: masters[master].boots.get(), ticket, since: now };
+        self.phase = Phase::Asked {
+            requests,
+            master,
+            boot: masters[master].boots.get(),
+            ticket,
+            since: now,
+        };
     }
 
     fn pause(&mut self, now: Duration) {
-        self.phase = Phase::Pause { until: now + Duration::from_millis(self.rng.random_range(50..500)) };
+        self.phase =
+            Phase::Pause { until: now + Duration::from_millis(self.rng.random_range(50..500)) };
     }
 
-    /// A master that was removed while it was down has no id to come back for: it joins, as it is told. A token that was not used
-    /// ends when a master leaves: then another one is asked for.
+    /// A master that was removed while it was down has no id to come back for: it joins, as it is
+    /// told. A token that was not used ends when a master leaves: then another one is asked for.
     fn heed(&mut self, failure: &ApiError) {
         if let Some((_, Errand::Join { token, .. })) = self.errands.front_mut()
             && failure.code == ApiErrorCode::Denied
@@ -157,15 +171,22 @@ impl Joining {
     fn hear(&mut self, told: Answered, now: Duration) -> Option<Fresh> {
         if let Answered::Failed(failure) = &told {
             let again = match failure.code {
-                ApiErrorCode::Unknown | ApiErrorCode::NoQuorum | ApiErrorCode::Busy | ApiErrorCode::NotFound => true,
-                // A change that would lose the quorum, for one: refused for good. A fresh id is always given in the end.
+                ApiErrorCode::Unknown
+                | ApiErrorCode::NoQuorum
+                | ApiErrorCode::Busy
+                | ApiErrorCode::NotFound => true,
+                // A change that would lose the quorum, for one: refused for good. A fresh id is
+                // always given in the end.
                 ApiErrorCode::Invalid
                 | ApiErrorCode::Denied
                 | ApiErrorCode::Forbidden
                 | ApiErrorCode::Conflict
                 | ApiErrorCode::Internal
                 | ApiErrorCode::NoMatch => {
-                    matches!(self.errands.front(), Some((_, Errand::Rejoin { .. } | Errand::Join { .. })))
+                    matches!(
+                        self.errands.front(),
+                        Some((_, Errand::Rejoin { .. } | Errand::Join { .. }))
+                    )
                 }
             };
             tracing::info!(%failure, again, "an errand was not done");
@@ -176,7 +197,9 @@ impl Joining {
             }
         }
         self.phase = Phase::Idle;
-        if let (Some((_, Errand::Join { token, .. })), Answered::Token(secret)) = (self.errands.front_mut(), &told) {
+        if let (Some((_, Errand::Join { token, .. })), Answered::Token(secret)) =
+            (self.errands.front_mut(), &told)
+        {
             *token = Some((secret.clone(), draw(&mut self.rng)));
             return None;
         }

@@ -1,8 +1,9 @@
-//! The simulated machines and the software on them: the real masters and minions, on simulated edges.
+//! The simulated machines and the software on them: the real masters and minions, on simulated
+//! edges.
 //!
-//! **Invariants.** What a machine keeps over a crash stands in [`Master`] or [`Minion`]: its disk and the number of its
-//! boots. Everything else belongs to one boot and goes with it. [`Master::crash`] is called after the machine's runtime is
-//! gone: it loses what was not synced.
+//! **Invariants.** What a machine keeps over a crash stands in [`Master`] or [`Minion`]: its disk
+//! and the number of its boots. Everything else belongs to one boot and goes with it.
+//! [`Master::crash`] is called after the machine's runtime is gone: it loses what was not synced.
 
 mod executions;
 pub(crate) mod joining;
@@ -19,19 +20,19 @@ use crate::socket::Connections;
 use futures::future::BoxFuture;
 use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
+use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
-use saltern_consensus::handle::Consensus;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Repositories;
 use saltern_members::bootstrap::{self, BootstrapError};
 use saltern_minion::executor::Work;
 use saltern_minion::modules::{Context, Invocation};
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
-use saltern_node::{Edges, NodeError, Node, NodeConfig};
+use saltern_node::{Edges, Node, NodeConfig, NodeError};
 use saltern_repository::{MemoryRepository, Repository};
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::Engine;
@@ -83,8 +84,8 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// Has the machine close its connections, as a kernel does for a process that is killed, in the next step of time.
-    /// Afterwards the machine is to be crashed.
+    /// Has the machine close its connections, as a kernel does for a process that is killed, in the
+    /// next step of time. Afterwards the machine is to be crashed.
     pub fn turn_off(&self) {
         self.off.notify_one();
     }
@@ -103,7 +104,14 @@ impl Switch {
 }
 
 /// The edges of one boot.
-fn io(common: &Common, host: Host, boot: u64, wall: &WallClock, disk: &SimDisk, switch: &Switch) -> Io {
+fn io(
+    common: &Common,
+    host: Host,
+    boot: u64,
+    wall: &WallClock,
+    disk: &SimDisk,
+    switch: &Switch,
+) -> Io {
     let master = match host {
         Host::Master(number) => Some(MasterId(u64::from(number))),
         Host::Minion(_) => None,
@@ -174,7 +182,8 @@ pub struct Master {
 impl Master {
     /// A machine that was never switched on.
     pub fn new(host: Host, wall_skew_micros: i64, common: Common) -> Result<Self, String> {
-        let config = Config::from_keys(MasterKeys::default(), &host.name()).map_err(|error| error.to_string())?;
+        let config = Config::from_keys(MasterKeys::default(), &host.name())
+            .map_err(|error| error.to_string())?;
         Ok(Self {
             host,
             disk: SimDisk::default(),
@@ -201,13 +210,19 @@ impl Master {
         let entropy = SimEntropy::new(self.common.seed, self.host.number(), u64::MAX);
         let mut config = self.config.clone();
         config.api_token_file = config.data_dir.join("api.token");
-        let bootstrapped =
-            bootstrap::init(&config, RootKey::draw(&entropy), &self.disk, &entropy, &SimClock::new(self.wall.clone()))
-                .map_err(|error| error.to_string())?;
+        let bootstrapped = bootstrap::init(
+            &config,
+            RootKey::draw(&entropy),
+            &self.disk,
+            &entropy,
+            &SimClock::new(self.wall.clone()),
+        )
+        .map_err(|error| error.to_string())?;
         Ok(bootstrapped.ca_fingerprint)
     }
 
-    /// The process is gone, and its runtime with it: now what was not synced goes, too, but for what `keep` says of it.
+    /// The process is gone, and its runtime with it: now what was not synced goes, too, but for
+    /// what `keep` says of it.
     pub fn crash(&self, keep: &mut dyn FnMut(usize) -> usize) {
         self.let_go();
         *self.fate.borrow_mut() = None;
@@ -331,7 +346,9 @@ impl Master {
         let node = match Node::start(node_config, edges, credentials, bootstrap).await {
             Ok(node) => Rc::new(node),
             Err(error) => {
-                let fate = error.corruption().map_or_else(|| Fate::Failed(error.to_string()), Fate::Corrupt);
+                let fate = error
+                    .corruption()
+                    .map_or_else(|| Fate::Failed(error.to_string()), Fate::Corrupt);
                 return self.end(fate).await;
             }
         };
@@ -349,10 +366,15 @@ impl Master {
         }
     }
 
-    /// What is left to do of a cluster's beginning. Its first master may be older than this build, and so may its cluster.
+    /// What is left to do of a cluster's beginning. Its first master may be older than this build,
+    /// and so may its cluster.
     fn bootstrap_proposal(&self) -> Result<Option<Proposal>, BootstrapError> {
         let mut bootstrap = bootstrap::pending(&self.disk, &self.config.data_dir)?;
-        if let Some(Proposal { command: Command::Master(MasterCommand::Bootstrap { level, .. }), .. }) = &mut bootstrap {
+        if let Some(Proposal {
+            command: Command::Master(MasterCommand::Bootstrap { level, .. }),
+            ..
+        }) = &mut bootstrap
+        {
             *level = self.common.shape.level;
         }
         Ok(bootstrap)
@@ -406,7 +428,12 @@ pub struct Minion {
 
 impl Minion {
     /// A machine that was never switched on.
-    pub fn new(host: Host, ca_fingerprint: Fingerprint, wall_skew_micros: i64, common: Common) -> Result<Self, String> {
+    pub fn new(
+        host: Host,
+        ca_fingerprint: Fingerprint,
+        wall_skew_micros: i64,
+        common: Common,
+    ) -> Result<Self, String> {
         Ok(Self {
             host,
             id: MinionId::new(host.name()).map_err(|error| error.to_string())?,
@@ -450,7 +477,12 @@ impl Minion {
 
     async fn serve(&self, switch: &Switch) -> Ended {
         let config = saltern_minion::Config {
-            masters: self.common.shape.masters().map(|host| Address::new(host.name(), 4506)).collect(),
+            masters: self
+                .common
+                .shape
+                .masters()
+                .map(|host| Address::new(host.name(), 4506))
+                .collect(),
             ca_fingerprint: Some(self.ca_fingerprint),
             data_dir: MINION_DIR.into(),
             ..saltern_minion::Config::new(self.id.clone())
@@ -488,7 +520,8 @@ fn outbox(data_dir: &Path) -> PathBuf {
     data_dir.join("outbox")
 }
 
-/// Runs jobs in the process, and writes down every start and end where no crash of the minion reaches it.
+/// Runs jobs in the process, and writes down every start and end where no crash of the minion
+/// reaches it.
 struct Counting {
     inner: InProcess,
     relay: Arc<OnceLock<saltern_states::masters::Relay>>,
@@ -504,11 +537,17 @@ impl Executor for Counting {
         self.inner.call(context, call)
     }
 
-    fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> std::io::Result<()> {
-        let run: BoxFuture<'static, Outcome> = match self.relay.get().filter(|_| work.revisions.is_some()) {
-            Some(relay) => Box::pin(crate::lockstep::run(work.clone(), context, relay.clone())),
-            None => self.inner.call(context, work.invocation()),
-        };
+    fn start(
+        &self,
+        work: Work,
+        context: Context,
+        ended: UnboundedSender<JobId>,
+    ) -> std::io::Result<()> {
+        let run: BoxFuture<'static, Outcome> =
+            match self.relay.get().filter(|_| work.revisions.is_some()) {
+                Some(relay) => Box::pin(crate::lockstep::run(work.clone(), context, relay.clone())),
+                None => self.inner.call(context, work.invocation()),
+            };
         let recorded = self.executions.record(work.jid, run);
         self.inner.start_with(work, recorded, ended);
         Ok(())

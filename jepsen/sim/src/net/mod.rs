@@ -1,4 +1,5 @@
-//! The simulated network: what masters and minions say to each other, as whole messages on simulated connections.
+//! The simulated network: what masters and minions say to each other, as whole messages on
+//! simulated connections.
 //!
 //! ```text
 //!   4505  subscriber: capability ▶   ◀ welcome (empty)   ◀ frames …          one bounded queue a subscriber
@@ -6,19 +7,21 @@
 //!   4510  dialler: its id ▶          ◀ the acceptor's id   messages both ways   (stands for TLS: who is there is proven)
 //! ```
 //!
-//! **Invariants.** A subscriber is registered before it is welcomed: whatever is published after that reaches it, or its
-//! connection ends. A dialler hears who answers before it says anything else.
+//! **Invariants.** A subscriber is registered before it is welcomed: whatever is published after
+//! that reaches it, or its connection ends. A dialler hears who answers before it says anything
+//! else.
 
 use crate::socket::{
-    Connections, MessageReader, MessageWriter, Socket, accept_all, bind_port, closed, connect, halves, link,
-    timed_out,
+    Connections, MessageReader, MessageWriter, Socket, accept_all, bind_port, closed, connect,
+    halves, link, timed_out,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use saltern_consensus::mesh::{MeshListener, MeshTransport};
 use saltern_wire::MasterId;
 use saltern_wire::io::{
-    Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport, TransportError,
+    Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport,
+    TransportError,
 };
 use saltern_wire::limits::{
     FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS, NOISE_MESSAGE_BYTES_MAX, PEER_MESSAGE_BYTES_MAX,
@@ -47,7 +50,8 @@ pub struct SimTransport {
 }
 
 impl SimTransport {
-    /// For the host whose software calls it; `master` names the master that lives there, if one does.
+    /// For the host whose software calls it; `master` names the master that lives there, if one
+    /// does.
     pub fn new(master: Option<MasterId>, connections: Connections) -> Self {
         Self { master, connections }
     }
@@ -67,7 +71,10 @@ struct SimListener<T> {
 #[async_trait::async_trait]
 impl Listener for SimListener<Link> {
     async fn accept(&mut self) -> Result<Link, TransportError> {
-        self.accepted.recv().await.ok_or_else(|| closed(&self.address.to_string(), "the listener is gone"))
+        self.accepted
+            .recv()
+            .await
+            .ok_or_else(|| closed(&self.address.to_string(), "the listener is gone"))
     }
 
     fn address(&self) -> Address {
@@ -78,7 +85,11 @@ impl Listener for SimListener<Link> {
 #[async_trait::async_trait]
 impl Transport for SimTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
-        Ok(link(&connect(&self.connections, address).await?, &address.to_string(), NOISE_MESSAGE_BYTES_MAX))
+        Ok(link(
+            &connect(&self.connections, address).await?,
+            &address.to_string(),
+            NOISE_MESSAGE_BYTES_MAX,
+        ))
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
@@ -100,7 +111,8 @@ impl Transport for SimTransport {
         capability: Capability,
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
         let peer = address.to_string();
-        let (mut writer, reader) = halves(&connect(&self.connections, address).await?, &peer, FANOUT_FRAME_BYTES_MAX);
+        let (mut writer, reader) =
+            halves(&connect(&self.connections, address).await?, &peer, FANOUT_FRAME_BYTES_MAX);
         writer.send(Bytes::copy_from_slice(&capability.0)).await?;
         let mut subscription = Subscription { reader, _writer: writer };
         match tokio::time::timeout(HELLO_TIMEOUT, subscription.reader.recv()).await {
@@ -174,8 +186,12 @@ struct SimFanout {
 
 impl Fanout for SimFanout {
     fn publish(&self, frame: Bytes) {
-        // A subscriber that does not drain is dropped, and with it its queue, its task and its connection.
-        self.subscribers.lock().subscribers.retain(|_, queue| queue.try_send(frame.clone()).is_ok());
+        // A subscriber that does not drain is dropped, and with it its queue, its task and its
+        // connection.
+        self.subscribers
+            .lock()
+            .subscribers
+            .retain(|_, queue| queue.try_send(frame.clone()).is_ok());
     }
 
     fn admit(&self, capability: Capability) {
@@ -226,7 +242,8 @@ async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscr
 impl MeshTransport for SimTransport {
     async fn dial(&self, master: MasterId, address: &Address) -> Result<Link, TransportError> {
         let peer = address.to_string();
-        let mut link = link(&connect(&self.connections, address).await?, &peer, PEER_MESSAGE_BYTES_MAX);
+        let mut link =
+            link(&connect(&self.connections, address).await?, &peer, PEER_MESSAGE_BYTES_MAX);
         link.sender.send(Bytes::copy_from_slice(&self.own_id().to_be_bytes())).await?;
         let answer = match tokio::time::timeout(HELLO_TIMEOUT, link.receiver.recv()).await {
             Ok(answer) => answer?,
@@ -247,7 +264,10 @@ impl MeshTransport for SimTransport {
             let sender = sender.clone();
             async move {
                 let mut link = link(&socket, &from, PEER_MESSAGE_BYTES_MAX);
-                let Ok(Ok(hello)) = tokio::time::timeout(HELLO_TIMEOUT, link.receiver.recv()).await else { return };
+                let Ok(Ok(hello)) = tokio::time::timeout(HELLO_TIMEOUT, link.receiver.recv()).await
+                else {
+                    return;
+                };
                 let Ok(bytes) = <[u8; 8]>::try_from(hello.as_ref()) else { return };
                 if link.sender.send(Bytes::copy_from_slice(&own.to_be_bytes())).await.is_ok() {
                     // If the listener is gone, the link is dropped and the connection closes.
@@ -262,7 +282,10 @@ impl MeshTransport for SimTransport {
 #[async_trait::async_trait]
 impl MeshListener for SimListener<(MasterId, Link)> {
     async fn accept(&mut self) -> Result<(MasterId, Link), TransportError> {
-        self.accepted.recv().await.ok_or_else(|| closed(&self.address.to_string(), "the listener is gone"))
+        self.accepted
+            .recv()
+            .await
+            .ok_or_else(|| closed(&self.address.to_string(), "the listener is gone"))
     }
 }
 

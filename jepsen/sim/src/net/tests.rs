@@ -23,7 +23,8 @@ where
     S: Future<Output = ()> + 'static,
     C: Future<Output = ()> + 'static,
 {
-    let mut sim = turmoil::Builder::new().rng_seed(7).simulation_duration(Duration::from_secs(60)).build();
+    let mut sim =
+        turmoil::Builder::new().rng_seed(7).simulation_duration(Duration::from_secs(60)).build();
     sim.host("server", move || {
         let software = server();
         async move {
@@ -56,14 +57,18 @@ fn whole_messages_go_both_ways_in_order() {
             link.sender.send(message.clone()).await.expect("sent");
             assert_eq!(link.receiver.recv().await.expect("an echo"), message);
         }
-        assert!(link.sender.send([large, Bytes::from_static(b"1")].concat().into()).await.is_err(), "too long");
+        assert!(
+            link.sender.send([large, Bytes::from_static(b"1")].concat().into()).await.is_err(),
+            "too long"
+        );
     });
 }
 
 #[test]
 fn masters_prove_who_they_are() {
     let server = || async {
-        let mut listener = MeshTransport::listen(&host(Some(M1)), &any(4510)).await.expect("listens");
+        let mut listener =
+            MeshTransport::listen(&host(Some(M1)), &any(4510)).await.expect("listens");
         let (from, mut link) = listener.accept().await.expect("a link");
         assert_eq!(from, MasterId(2));
         link.sender.send(Bytes::from_static(b"hello")).await.expect("sent");
@@ -74,7 +79,10 @@ fn masters_prove_who_they_are() {
         let mut link = MeshTransport::dial(&transport, M1, &at(4510)).await.expect("a link");
         assert_eq!(link.receiver.recv().await.expect("a message"), "hello");
         let wrong = MeshTransport::dial(&transport, MasterId(3), &at(4510)).await;
-        assert!(matches!(wrong.err(), Some(TransportError::Protocol { .. })), "another master answers there");
+        assert!(
+            matches!(wrong.err(), Some(TransportError::Protocol { .. })),
+            "another master answers there"
+        );
     });
 }
 
@@ -97,9 +105,15 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
     };
     run(server, async move {
         let transport = host(None);
-        assert!(transport.subscribe(&at(4505), Capability([2; 16])).await.is_err(), "an unknown capability");
+        assert!(
+            transport.subscribe(&at(4505), Capability([2; 16])).await.is_err(),
+            "an unknown capability"
+        );
         let mut frames = transport.subscribe(&at(4505), right).await.expect("subscribed");
-        assert!(transport.subscribe(&at(4505), right).await.is_err(), "it is good for one connection");
+        assert!(
+            transport.subscribe(&at(4505), right).await.is_err(),
+            "it is good for one connection"
+        );
         for number in 0..10 {
             assert_eq!(frames.recv().await.expect("a frame"), vec![number]);
         }

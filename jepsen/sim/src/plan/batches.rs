@@ -17,7 +17,8 @@ impl Draft {
 
             // Even rounds lose the minion's claims. Odd rounds lose the answers to them.
             for master in self.shape.masters() {
-                let (from, to) = if round.is_multiple_of(2) { (minion, master) } else { (master, minion) };
+                let (from, to) =
+                    if round.is_multiple_of(2) { (minion, master) } else { (master, minion) };
                 self.push(self.now, Act::CutOneWay(from, to));
                 self.push(mended, Act::Mend(from, to));
             }
@@ -26,7 +27,8 @@ impl Draft {
             let down_ms = self.rng.random_range(200..2_000);
             self.push(self.now, Act::KillLeader(down_ms));
 
-            // The first restart finds unanswered claims in the journal. The second one hits any minion at any step.
+            // The first restart finds unanswered claims in the journal. The second one hits any
+            // minion at any step.
             self.now = mended;
             self.restart(minion);
             self.wait(500..2_000);

@@ -1,4 +1,5 @@
-//! Short fault sequences that broke other systems, repeated. Each plan has one sort of fault, so a finding points to its cause.
+//! Short fault sequences that broke other systems, repeated. Each plan has one sort of fault, so a
+//! finding points to its cause.
 
 use super::{Act, Draft, Host, Subject};
 use rand::RngExt;
@@ -14,8 +15,9 @@ impl Draft {
         }
     }
 
-    /// Two masters do not hear each other, and the third is killed over and over, and as soon as it has given its vote to one of
-    /// them: back again, it must not follow the other one as if it had not.
+    /// Two masters do not hear each other, and the third is killed over and over, and as soon as it
+    /// has given its vote to one of them: back again, it must not follow the other one as if it had
+    /// not.
     pub(super) fn elections(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_000..2_000);
@@ -34,12 +36,14 @@ impl Draft {
         }
     }
 
-    /// The master that votes for a new leader loses power at once, and hears of the old one before it hears of the new one.
+    /// The master that votes for a new leader loses power at once, and hears of the old one before
+    /// it hears of the new one.
     pub(super) fn votes(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_000..2_000);
             self.push(self.now, Act::Trigger);
-            // An election, and twice the time in which one of the two leaders acknowledges something.
+            // An election, and twice the time in which one of the two leaders acknowledges
+            // something.
             self.now += Duration::from_millis(9_000);
         }
     }
@@ -49,13 +53,15 @@ impl Draft {
         for _ in 0..faults {
             self.wait(300..1_500);
             let ms = self.rng.random_range(300..2_000_u16);
-            let act = if self.rng.random_bool(0.5) { Act::KillLeader(ms) } else { Act::CutLeader(ms) };
+            let act =
+                if self.rng.random_bool(0.5) { Act::KillLeader(ms) } else { Act::CutLeader(ms) };
             self.push(self.now, act);
             self.now += Duration::from_millis(u64::from(ms) + 1);
         }
     }
 
-    /// A key is rejected while its minion is attached, and the masters that have to end its sessions are struck over and over.
+    /// A key is rejected while its minion is attached, and the masters that have to end its
+    /// sessions are struck over and over.
     pub(super) fn revocations(&mut self, faults: usize) {
         if let Some(minion) = self.shape.stranger() {
             self.push(self.now, Act::Reject(minion));
@@ -78,7 +84,8 @@ impl Draft {
     pub(super) fn clocks(&mut self, faults: usize) {
         for _ in 0..faults {
             self.wait(300..1_500);
-            let host = if self.rng.random_bool(0.8) { Host::Minion(self.minion()) } else { self.master() };
+            let host =
+                if self.rng.random_bool(0.8) { Host::Minion(self.minion()) } else { self.master() };
             let ms = self.rng.random_range(-60_000..60_000);
             self.push(self.now, Act::StepClock(host, ms));
         }
@@ -88,7 +95,8 @@ impl Draft {
         self.push(self.now + Duration::from_secs(1), Act::Start(host));
     }
 
-    /// A master is down until the others have purged what it lacks, is sent a snapshot, and loses power soon after.
+    /// A master is down until the others have purged what it lacks, is sent a snapshot, and loses
+    /// power soon after.
     pub(super) fn snapshots(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(300..900);
@@ -104,13 +112,15 @@ impl Draft {
         }
     }
 
-    /// A master is put back to a copy of twelve seconds ago. A second one remembers what it acknowledged since; the third is
-    /// there, or goes away, or has missed all that and may take itself for the leader still.
+    /// A master is put back to a copy of twelve seconds ago. A second one remembers what it
+    /// acknowledged since; the third is there, or goes away, or has missed all that and may take
+    /// itself for the leader still.
     pub(super) fn rollbacks(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(500..1_500);
             let first = self.rng.random_range(0..3_u8);
-            let [copied, second, third] = [0, 1, 2].map(|place| Host::Master((first + place) % 3 + 1));
+            let [copied, second, third] =
+                [0, 1, 2].map(|place| Host::Master((first + place) % 3 + 1));
             let (at_copy, at_return, later) = match self.rng.random_range(0..5_u8) {
                 0 => (vec![], vec![], vec![]),
                 1 => (vec![], vec![Act::Kill(third)], vec![Act::Start(third)]),
@@ -119,14 +129,19 @@ impl Draft {
                     vec![Act::Mend(third, copied)],
                     vec![Act::Mend(third, second)],
                 ),
-                _ => (vec![Act::Kill(third)], vec![Act::Kill(second), Act::Start(second), Act::Start(third)], vec![]),
+                _ => (
+                    vec![Act::Kill(third)],
+                    vec![Act::Kill(second), Act::Start(second), Act::Start(third)],
+                    vec![],
+                ),
             };
             self.push(self.now, Act::CopyDisk(copied));
             at_copy.into_iter().for_each(|act| self.push(self.now, act));
             self.now += Duration::from_secs(12);
             self.push(self.now, Act::Kill(copied));
             self.push(self.now, Act::PutBack(copied));
-            // Long enough for an election: the master that goes away must not be the only one that remembers.
+            // Long enough for an election: the master that goes away must not be the only one that
+            // remembers.
             self.wait(1_500..2_000);
             at_return.into_iter().for_each(|act| self.push(self.now, act));
             self.push(self.now, Act::Start(copied));
@@ -136,13 +151,14 @@ impl Draft {
         }
     }
 
-    /// One master lags, another one acknowledges without it and then has its disk damaged, the third dies: the first two must
-    /// not agree on less than was acknowledged.
+    /// One master lags, another one acknowledges without it and then has its disk damaged, the
+    /// third dies: the first two must not agree on less than was acknowledged.
     pub(super) fn usurpers(&mut self, faults: usize, damage: fn(Host) -> Act) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_500..2_500);
             let lagging = self.rng.random_range(0..3_u8);
-            let [lagging, damaged, dying] = [0, 1, 2].map(|place| Host::Master((lagging + place) % 3 + 1));
+            let [lagging, damaged, dying] =
+                [0, 1, 2].map(|place| Host::Master((lagging + place) % 3 + 1));
             for other in [damaged, dying] {
                 self.push(self.now, Act::Cut(lagging, other));
             }

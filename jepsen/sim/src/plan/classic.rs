@@ -1,5 +1,5 @@
-//! The plan `classic`: kills, power cuts and broken links. Seeds that found something are kept, so what is drawn, and in
-//! which order, stays as it is.
+//! The plan `classic`: kills, power cuts and broken links. Seeds that found something are kept, so
+//! what is drawn, and in which order, stays as it is.
 
 use super::{Act, Draft, Host, Subject};
 use rand::RngExt;

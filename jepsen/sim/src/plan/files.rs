@@ -40,7 +40,8 @@ impl Draft {
         self.now = end;
     }
 
-    /// Acts that cost a copy of every revision, right after the other faults were mended: some master may still lag.
+    /// Acts that cost a copy of every revision, right after the other faults were mended: some
+    /// master may still lag.
     fn alone(&mut self, acts: &[Act]) {
         self.await_mending();
         acts.iter().for_each(|act| self.push(self.now, *act));

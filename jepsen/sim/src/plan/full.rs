@@ -53,7 +53,8 @@ impl Draft {
         self.push(begin, Act::Remove(host));
     }
 
-    /// The disk of a minion takes no writes for a while, or has forgotten something when the minion comes back.
+    /// The disk of a minion takes no writes for a while, or has forgotten something when the minion
+    /// comes back.
     fn disk_of_minion(&mut self) {
         let number = self.minion();
         let host = Host::Minion(number);

@@ -1,14 +1,15 @@
 //! What goes wrong, and when: drawn from the seed before the simulation begins. Pure.
 //!
-//! * [`classic`] kills, cuts and stalls three masters and four minions; [`wide`] does more to a cluster of any shape; [`full`] does
-//!   all of that, upgrades masters, replaces them, and has the disks of minions fail; [`choreography`] repeats one short sequence that
-//!   broke other systems.
+//! * [`classic`] kills, cuts and stalls three masters and four minions; [`wide`] does more to a
+//!   cluster of any shape; [`full`] does all of that, upgrades masters, replaces them, and has the
+//!   disks of minions fail; [`choreography`] repeats one short sequence that broke other systems.
 //!
-//! Seeds that found something are kept for ever, and mean what they meant: what a sort of plan draws, and in which order, stays as
-//! it is. New faults come with a new sort, or into the newest one while no seed of it is kept.
+//! Seeds that found something are kept for ever, and mean what they meant: what a sort of plan
+//! draws, and in which order, stays as it is. New faults come with a new sort, or into the newest
+//! one while no seed of it is kept.
 //!
-//! **Invariants.** At most one master is down at a time, except when all lose power together. A link has at most one fault at a
-//! time. Everything is mended by the end of the plan.
+//! **Invariants.** At most one master is down at a time, except when all lose power together. A
+//! link has at most one fault at a time. Everything is mended by the end of the plan.
 
 mod batches;
 mod choreography;
@@ -77,7 +78,8 @@ pub enum Nemesis {
     Power,
     /// A master that votes is killed at once, comes back at once, and is asked by the other one.
     Elections,
-    /// A master that has just voted loses power, and hears of the old leader before it hears of the new one.
+    /// A master that has just voted loses power, and hears of the old leader before it hears of the
+    /// new one.
     Votes,
     /// The leader is killed, or cut off with its minions.
     Leaders,
@@ -91,9 +93,11 @@ pub enum Nemesis {
     Rot,
     /// The same, but the disk is empty.
     Wipe,
-    /// An operator rejects the key of a minion that was welcome, and the leader is killed or cut off.
+    /// An operator rejects the key of a minion that was welcome, and the leader is killed or cut
+    /// off.
     Revocations,
-    /// All that `wide` does, rolling upgrades, masters that leave and join, and disks of minions that fail.
+    /// All that `wide` does, rolling upgrades, masters that leave and join, and disks of minions
+    /// that fail.
     Full,
     /// A master is put back to an older copy of its disk, with and without another one away.
     Rollback,
@@ -101,7 +105,8 @@ pub enum Nemesis {
     Files,
     /// Minions run states under the same faults, while files and pillar move on.
     Runs,
-    /// Minions are cut off in one direction for longer than a slot in a batch is kept, while leaders and agents are killed.
+    /// Minions are cut off in one direction for longer than a slot in a batch is kept, while
+    /// leaders and agents are killed.
     Batches,
 }
 
@@ -152,7 +157,8 @@ impl FromStr for Nemesis {
 /// One thing that the nemesis does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Act {
-    /// The process is killed: what it had not synced is gone, and the kernel closes its connections.
+    /// The process is killed: what it had not synced is gone, and the kernel closes its
+    /// connections.
     Kill(Host),
     /// The machine loses power: what was not synced is gone, and its peers are not told.
     PowerOff(Host),
@@ -170,18 +176,23 @@ pub enum Act {
     Mend(Host, Host),
     /// The process of the current leader is killed, and starts again after so many milliseconds.
     KillLeader(u16),
-    /// For so many milliseconds, this master is killed whenever it has voted and knows of no leader yet, and starts at once.
+    /// For so many milliseconds, this master is killed whenever it has voted and knows of no leader
+    /// yet, and starts at once.
     KillVoter(Host, u16),
-    /// The current leader is cut off from all other masters, not from its minions, for so many milliseconds.
+    /// The current leader is cut off from all other masters, not from its minions, for so many
+    /// milliseconds.
     CutLeader(u16),
-    /// The leader is cut off, and the master that votes for a successor loses power at once: see `crate::world::trigger`.
+    /// The leader is cut off, and the master that votes for a successor loses power at once: see
+    /// `crate::world::trigger`.
     Trigger,
-    /// A bit flips on the disk of a machine that is down: in a master's log, which brings it back under a fresh id, or in what a
-    /// minion remembers.
+    /// A bit flips on the disk of a machine that is down: in a master's log, which brings it back
+    /// under a fresh id, or in what a minion remembers.
     Rot(Host),
-    /// The disk of a machine that is down is empty, but for who it was. Its master comes back under a fresh id.
+    /// The disk of a machine that is down is empty, but for who it was. Its master comes back under
+    /// a fresh id.
     Wipe(Host),
-    /// The disk fails: no write and no sync works until the master, which ends of it, starts again; a minion's until it is mended.
+    /// The disk fails: no write and no sync works until the master, which ends of it, starts again;
+    /// a minion's until it is mended.
     FailDisk(Host),
     /// The disk is full: the same.
     FillDisk(Host),
@@ -280,7 +291,8 @@ impl Plan {
         rng.set_stream(STREAM);
         let wall_skew_micros = shape.hosts().map(|host| (host, skew(&mut rng))).collect();
         let shape = shape.clone();
-        let mut draft = Draft { rng, shape, now: Duration::ZERO, busy: BTreeMap::new(), steps: Vec::new() };
+        let mut draft =
+            Draft { rng, shape, now: Duration::ZERO, busy: BTreeMap::new(), steps: Vec::new() };
         match nemesis {
             Nemesis::Classic => draft.classic(faults),
             Nemesis::Wide => draft.wide(faults),
@@ -300,7 +312,8 @@ impl Plan {
             Nemesis::Batches => draft.batches(faults),
         }
         let mut steps = draft.steps;
-        // Stable: what happens at one moment happens as it was drawn, but for the classic plans, whose seeds are kept.
+        // Stable: what happens at one moment happens as it was drawn, but for the classic plans,
+        // whose seeds are kept.
         match nemesis {
             Nemesis::Classic => steps.sort(),
             _ => steps.sort_by_key(|step| step.at),
@@ -362,7 +375,8 @@ impl Draft {
         self.now += time;
     }
 
-    /// Waits until `subject` has no fault, and gives it one for a while of up to `ms_max`. Says from when until when.
+    /// Waits until `subject` has no fault, and gives it one for a while of up to `ms_max`. Says
+    /// from when until when.
     fn hold(&mut self, subject: Subject, ms_max: u64) -> (Duration, Duration) {
         let begin = self.now.max(self.busy.get(&subject).copied().unwrap_or_default());
         let end = begin + Duration::from_millis(self.rng.random_range(200..ms_max));

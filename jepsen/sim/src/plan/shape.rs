@@ -1,7 +1,9 @@
-//! What a simulated cluster is like: how many machines, how far apart, what they keep, what is asked of them. Pure.
+//! What a simulated cluster is like: how many machines, how far apart, what they keep, what is
+//! asked of them. Pure.
 //!
-//! **Invariants.** The same seed gives the same shape. Small clusters come up far more often than large ones: most faults need
-//! three masters and a handful of minions, and cost a tenth of the time there.
+//! **Invariants.** The same seed gives the same shape. Small clusters come up far more often than
+//! large ones: most faults need three masters and a handful of minions, and cost a tenth of the
+//! time there.
 
 use crate::plan::{Host, Nemesis};
 use rand::seq::IndexedRandom;
@@ -21,7 +23,8 @@ const STREAM_OF_FULL: u64 = 1_001;
 /// Simulated time of one step in a small cluster. turmoil counts in milliseconds.
 const STEP: Duration = Duration::from_millis(1);
 
-/// For every so many machines a step is that much longer: it looks at each pair of them, and a large cluster would take minutes.
+/// For every so many machines a step is that much longer: it looks at each pair of them, and a
+/// large cluster would take minutes.
 const STEP_MACHINES: usize = 16;
 
 /// A simulated cluster.
@@ -31,7 +34,8 @@ pub struct Shape {
     pub masters: u8,
     /// Minions that work.
     pub minions: u8,
-    /// Whether there is one more, whose key is rejected: at the beginning, unless the plan does it later.
+    /// Whether there is one more, whose key is rejected: at the beginning, unless the plan does it
+    /// later.
     pub stranger: bool,
     /// Raft's timing.
     pub profile: Profile,
@@ -53,7 +57,8 @@ pub struct Shape {
     pub torn: bool,
     /// Of ten thousand messages, how many have their link lost for a moment, while faults are made.
     pub losses_per_10_000: u16,
-    /// The newest feature level that the masters know at the beginning: below [`LEVEL`] they are to be upgraded.
+    /// The newest feature level that the masters know at the beginning: below [`LEVEL`] they are to
+    /// be upgraded.
     pub level: u32,
     /// Whether operators ask two masters for the same at once, now and then.
     pub doubled: bool,
@@ -64,7 +69,8 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// Three masters and four minions: few snapshots' entries, so that snapshots are taken and sent in every run.
+    /// Three masters and four minions: few snapshots' entries, so that snapshots are taken and sent
+    /// in every run.
     pub fn classic() -> Self {
         Self {
             masters: 3,
@@ -95,14 +101,20 @@ impl Shape {
             Nemesis::Wide => Self::wide(seed),
             Nemesis::Full => Self::full(seed),
             Nemesis::Clocks => Self { mine: true, ..narrow },
-            Nemesis::Snapshots => Self { stranger: true, snapshot_entries: 40, log_keep_entries: 5, ..narrow },
+            Nemesis::Snapshots => {
+                Self { stranger: true, snapshot_entries: 40, log_keep_entries: 5, ..narrow }
+            }
             // Half of the older copies catch up from the log, the others by a snapshot.
-            Nemesis::Rollback if seed.is_multiple_of(2) => Self { log_keep_entries: 10_000, ..narrow },
+            Nemesis::Rollback if seed.is_multiple_of(2) => {
+                Self { log_keep_entries: 10_000, ..narrow }
+            }
             Nemesis::Files => {
                 let masters = if seed.is_multiple_of(5) { 5 } else { 3 };
                 Self { masters, minions: 2, operators: 1, pushes: true, ..narrow }
             }
-            Nemesis::Runs => Self { masters: 3, minions: 3, operators: 1, batches: true, runs: true, ..narrow },
+            Nemesis::Runs => {
+                Self { masters: 3, minions: 3, operators: 1, batches: true, runs: true, ..narrow }
+            }
             Nemesis::Batches => Self { operators: 1, batches: true, short_slots: true, ..narrow },
             Nemesis::Revocations => Self { stranger: true, ..narrow },
             Nemesis::Power
@@ -199,7 +211,8 @@ impl fmt::Display for Shape {
         let Self { masters, minions, profile, latency_ms_max, snapshot_entries, .. } = self;
         write!(
             f,
-            "{masters} masters, {minions} minions, {profile:?} up to {latency_ms_max} ms, a snapshot each {snapshot_entries}"
+            "{masters} masters, {minions} minions, {profile:?} up to {latency_ms_max} ms, \
+             a snapshot each {snapshot_entries}"
         )?;
         if self.level < LEVEL {
             write!(f, ", from level {}", self.level)?;
@@ -233,7 +246,10 @@ mod tests {
         let shapes: Vec<Shape> = (0..400).map(|seed| Shape::of(Nemesis::Wide, seed)).collect();
         let masters: BTreeSet<u8> = shapes.iter().map(|shape| shape.masters).collect();
         assert_eq!(masters, [1, 2, 3, 4, 5, 7].into());
-        assert!(shapes.iter().any(|shape| shape.minions >= 40) && shapes.iter().any(|shape| shape.minions == 2));
+        assert!(
+            shapes.iter().any(|shape| shape.minions >= 40)
+                && shapes.iter().any(|shape| shape.minions == 2)
+        );
         let small = shapes.iter().filter(|shape| shape.masters <= 3 && shape.minions < 10).count();
         assert!(small > 200, "{small} of 400");
         assert_eq!(Shape::of(Nemesis::Wide, 9), Shape::of(Nemesis::Wide, 9));

@@ -17,8 +17,8 @@ fn the_same_seed_gives_the_same_plan() {
     assert!("calm".parse::<Nemesis>().is_err());
 }
 
-/// Follows a plan and fails where a subject is broken twice or never mended. Says when masters went down while others were
-/// down already.
+/// Follows a plan and fails where a subject is broken twice or never mended. Says when masters went
+/// down while others were down already.
 fn follow(plan: &Plan) -> Vec<Duration> {
     let mut down = BTreeSet::new();
     let mut broken = BTreeSet::new();
@@ -27,7 +27,9 @@ fn follow(plan: &Plan) -> Vec<Duration> {
     for step in &plan.steps {
         match step.act {
             Act::Kill(host) | Act::PowerOff(host) => {
-                if matches!(host, Host::Master(_)) && down.iter().any(|down| matches!(down, Host::Master(_))) {
+                if matches!(host, Host::Master(_))
+                    && down.iter().any(|down| matches!(down, Host::Master(_)))
+                {
                     crowded.push(step.at);
                 }
                 assert!(down.insert(host), "{host} is down already");
@@ -64,7 +66,10 @@ fn follow(plan: &Plan) -> Vec<Duration> {
             | Act::Remove(_) => {}
         }
     }
-    assert!(down.is_empty() && broken.is_empty() && failing.is_empty(), "everything is mended at the end");
+    assert!(
+        down.is_empty() && broken.is_empty() && failing.is_empty(),
+        "everything is mended at the end"
+    );
     crowded
 }
 
@@ -78,12 +83,21 @@ fn one_master_is_down_at_a_time_but_for_one_power_cut() {
         assert_eq!(crowded[0], crowded[1], "seed {seed}: at one moment");
         for nemesis in [Nemesis::Wide, Nemesis::Full] {
             let crowded = follow(&plan(nemesis, seed, 20));
-            assert_eq!(crowded.len(), usize::from(Shape::of(nemesis, seed).masters) - 1, "seed {seed}");
+            assert_eq!(
+                crowded.len(),
+                usize::from(Shape::of(nemesis, seed).masters) - 1,
+                "seed {seed}"
+            );
             assert!(crowded.iter().all(|at| *at == crowded[0]), "seed {seed}: at one moment");
         }
-        for nemesis in
-            [Nemesis::Power, Nemesis::Minions, Nemesis::Clocks, Nemesis::Snapshots, Nemesis::Rot, Nemesis::Rollback]
-        {
+        for nemesis in [
+            Nemesis::Power,
+            Nemesis::Minions,
+            Nemesis::Clocks,
+            Nemesis::Snapshots,
+            Nemesis::Rot,
+            Nemesis::Rollback,
+        ] {
             follow(&plan(nemesis, seed, 12));
         }
     }
@@ -115,8 +129,10 @@ fn an_upgrade_reaches_every_master_and_comes_where_versions_are_old() {
     for seed in 0..200 {
         let shape = Shape::of(Nemesis::Full, seed);
         let steps = plan(Nemesis::Full, seed, 4).steps;
-        let upgraded: BTreeSet<Host> =
-            steps.iter().filter_map(|step| if let Act::Upgrade(host) = step.act { Some(host) } else { None }).collect();
+        let upgraded: BTreeSet<Host> = steps
+            .iter()
+            .filter_map(|step| if let Act::Upgrade(host) = step.act { Some(host) } else { None })
+            .collect();
         if shape.level == saltern_wire::level::LEVEL {
             new += 1;
             assert!(upgraded.is_empty(), "seed {seed}");

@@ -1,11 +1,12 @@
-//! The plan `wide`: whatever goes wrong with masters, links and clocks, on a cluster of any shape. Seeds of it are kept, so what is
-//! drawn, and in which order, stays as it is.
+//! The plan `wide`: whatever goes wrong with masters, links and clocks, on a cluster of any shape.
+//! Seeds of it are kept, so what is drawn, and in which order, stays as it is.
 
 use super::{Act, Draft, Host, Subject};
 use rand::RngExt;
 use std::time::Duration;
 
-/// How long a master whose disk was damaged may take until it votes again; no other master goes down meanwhile.
+/// How long a master whose disk was damaged may take until it votes again; no other master goes
+/// down meanwhile.
 const RECOVERY: Duration = Duration::from_secs(6);
 
 /// Sorts of faults that [`Draft::one_of_wide`] knows.
@@ -59,7 +60,8 @@ impl Draft {
         begin
     }
 
-    /// Some masters do not hear some others, until it is mended: halves, a ring with a gap, a bridge, one alone.
+    /// Some masters do not hear some others, until it is mended: halves, a ring with a gap, a
+    /// bridge, one alone.
     pub(super) fn partition(&mut self) {
         let all: Vec<Host> = self.shape.masters().collect();
         let middle = self.rng.random_range(0..all.len());
@@ -81,7 +83,10 @@ impl Draft {
                     continue;
                 }
                 self.busy.insert(subject, end + Duration::from_millis(1));
-                self.push(self.now, if one_way { Act::CutOneWay(*a, *b) } else { Act::Cut(*a, *b) });
+                self.push(
+                    self.now,
+                    if one_way { Act::CutOneWay(*a, *b) } else { Act::Cut(*a, *b) },
+                );
                 self.push(end, Act::Mend(*a, *b));
             }
         }
@@ -92,7 +97,11 @@ impl Draft {
         let a = self.master();
         let b = Host::Minion(self.minion());
         let other = self.master();
-        let (a, b) = if other == a || self.rng.random_bool(0.3) { (a, b) } else { (a.min(other), a.max(other)) };
+        let (a, b) = if other == a || self.rng.random_bool(0.3) {
+            (a, b)
+        } else {
+            (a.min(other), a.max(other))
+        };
         let (begin, end) = self.hold(Subject::Link(a.min(b), a.max(b)), 6_000);
         let ms = self.rng.random_range(50..400_u16);
         self.push(begin, Act::Slow(a, b, ms));
@@ -114,7 +123,8 @@ impl Draft {
     fn refusal(&mut self) {
         let host = self.master();
         let begin = self.quiet(Duration::from_secs(2));
-        let refusal = if self.rng.random_bool(0.5) { Act::FailDisk(host) } else { Act::FillDisk(host) };
+        let refusal =
+            if self.rng.random_bool(0.5) { Act::FailDisk(host) } else { Act::FillDisk(host) };
         self.push(begin, refusal);
         // Had it nothing to write, it did not notice.
         self.push(begin + Duration::from_millis(900), Act::Kill(host));
@@ -122,7 +132,8 @@ impl Draft {
     }
 
     fn clock(&mut self) {
-        let host = if self.rng.random_bool(0.5) { Host::Minion(self.minion()) } else { self.master() };
+        let host =
+            if self.rng.random_bool(0.5) { Host::Minion(self.minion()) } else { self.master() };
         let act = if self.rng.random_bool(0.7) {
             Act::StepClock(host, self.rng.random_range(-600_000..600_000))
         } else {

@@ -1,8 +1,9 @@
 //! Makes and mends faults between two steps of simulated time.
 //!
-//! **Invariants.** A host that is down is not stopped again, and one that is up is not started. A disk is damaged only while every
-//! master is whole: then the others hold what it held. [`Joining`](crate::machine::joining::Joining) retries an operator's request
-//! until it has an answer.
+//! **Invariants.** A host that is down is not stopped again, and one that is up is not started. A
+//! disk is damaged only while every master is whole: then the others hold what it held.
+//! [`Joining`](crate::machine::joining::Joining) retries an operator's request until it has an
+//! answer.
 
 use crate::history::Op;
 use crate::machine::joining::Errand;
@@ -27,7 +28,8 @@ const RESTART: Duration = Duration::from_millis(300);
 /// How long the one that got a vote does not hear the one that gave it, in milliseconds.
 const VOTE_AWAY_MS: u64 = 800;
 
-/// Entries before the last one among which a bit flips: those that may be acknowledged by one other master only.
+/// Entries before the last one among which a bit flips: those that may be acknowledged by one other
+/// master only.
 const ROT_BACK_MAX: usize = 12;
 
 impl World {
@@ -38,7 +40,9 @@ impl World {
             Act::Kill(host) => self.kill(host)?,
             Act::PowerOff(host) => self.power_off(host),
             Act::Start(host) => self.start(host),
-            Act::Cut(a, b) | Act::Stall(a, b) | Act::CutOneWay(a, b) | Act::Slow(a, b, _) => self.cut(a, b, act),
+            Act::Cut(a, b) | Act::Stall(a, b) | Act::CutOneWay(a, b) | Act::Slow(a, b, _) => {
+                self.cut(a, b, act)
+            }
             Act::Mend(a, b) => self.mend(a, b),
             Act::KillLeader(ms) => {
                 if let Some(host) = self.leader() {
@@ -54,15 +58,25 @@ impl World {
             Act::Rot(host @ Host::Minion(_)) => self.rot_minion(host),
             Act::Rot(host) => self.damage(host, true)?,
             Act::Wipe(host) => self.damage(host, false)?,
-            Act::CopyDisk(host) => self.master(host).iter().for_each(|(_, master)| master.copy_disk()),
-            Act::PutBack(host) => self.master(host).iter().for_each(|(_, master)| master.put_back()),
+            Act::CopyDisk(host) => {
+                self.master(host).iter().for_each(|(_, master)| master.copy_disk())
+            }
+            Act::PutBack(host) => {
+                self.master(host).iter().for_each(|(_, master)| master.put_back())
+            }
             Act::LoseFiles(host) => self.damage_files(host, false),
             Act::RotFiles(host) => self.damage_files(host, true),
             Act::FailDisk(host) => self.refuse(host, ErrorKind::Other),
             Act::FillDisk(host) => self.refuse(host, ErrorKind::StorageFull),
-            Act::MendDisk(host) => self.minions_at(host).for_each(|minion| minion.disk.refuse(None)),
-            Act::StepClock(host, ms) => self.clock(host, |wall, _| wall.step(i64::from(ms) * 1_000)),
-            Act::DriftClock(host, permille) => self.clock(host, |wall, now| wall.drift(now, i64::from(permille))),
+            Act::MendDisk(host) => {
+                self.minions_at(host).for_each(|minion| minion.disk.refuse(None))
+            }
+            Act::StepClock(host, ms) => {
+                self.clock(host, |wall, _| wall.step(i64::from(ms) * 1_000))
+            }
+            Act::DriftClock(host, permille) => {
+                self.clock(host, |wall, now| wall.drift(now, i64::from(permille)))
+            }
             Act::HandOver => self.joining.take(Errand::Ask(Box::new(|_| Ask::HandOver))),
             Act::Reject(host) => self.reject(host),
             Act::Drain(host) => self.change(host, MemberChange::Drain),
@@ -74,7 +88,10 @@ impl World {
                 self.change(host, MemberChange::Remove);
             }
             Act::Upgrade(host) => {
-                self.masters.iter().filter(|master| master.host == host).for_each(|master| master.level.set(LEVEL));
+                self.masters
+                    .iter()
+                    .filter(|master| master.host == host)
+                    .for_each(|master| master.level.set(LEVEL));
             }
         }
         Ok(())
@@ -145,7 +162,8 @@ impl World {
     fn ask_for_fresh_id(&mut self, at: usize) -> Result<(), RunError> {
         let seed = self.seed;
         let credentials = self.masters[at].credentials();
-        let gone = credentials.map_err(|error| RunError::Setup { seed, cause: error.to_string() })?.master;
+        let gone =
+            credentials.map_err(|error| RunError::Setup { seed, cause: error.to_string() })?.master;
         let identity = Box::new(self.serve_rejoins.identity());
         self.lost.insert(self.masters[at].host);
         self.serve_rejoins.take(Errand::Rejoin { at, gone, identity });
@@ -161,7 +179,12 @@ impl World {
 
     fn change(&mut self, host: Host, change: MemberChange) {
         let ask = move |request| Ask::Change {
-            change: MemberRequest { change, master: host.name(), master_list: None, dry_run: false },
+            change: MemberRequest {
+                change,
+                master: host.name(),
+                master_list: None,
+                dry_run: false,
+            },
             request,
         };
         self.joining.take(Errand::Ask(Box::new(ask)));
@@ -169,12 +192,21 @@ impl World {
 
     fn clock(&self, host: Host, change: impl Fn(&crate::edges::WallClock, Duration)) {
         let now = self.now();
-        self.masters.iter().filter(|master| master.host == host).for_each(|master| change(&master.wall, now));
-        self.minions.iter().filter(|minion| minion.host == host).for_each(|minion| change(&minion.wall, now));
+        self.masters
+            .iter()
+            .filter(|master| master.host == host)
+            .for_each(|master| change(&master.wall, now));
+        self.minions
+            .iter()
+            .filter(|minion| minion.host == host)
+            .for_each(|minion| change(&minion.wall, now));
     }
 
     fn master(&self, host: Host) -> Option<(usize, Rc<Master>)> {
-        self.masters.iter().position(|master| master.host == host).map(|at| (at, Rc::clone(&self.masters[at])))
+        self.masters
+            .iter()
+            .position(|master| master.host == host)
+            .map(|at| (at, Rc::clone(&self.masters[at])))
     }
 
     /// The master that leads in the newest term.
@@ -186,7 +218,8 @@ impl World {
         leading.max().map(|(_, host)| host)
     }
 
-    /// Kills the master that is lain in wait for, if its term has risen and it knows of no leader: it has just voted.
+    /// Kills the master that is lain in wait for, if its term has risen and it knows of no leader:
+    /// it has just voted.
     fn kill_voter(&mut self) -> Result<(), RunError> {
         let Some((host, until)) = self.voter else { return Ok(()) };
         if self.now() >= until {
@@ -197,12 +230,15 @@ impl World {
             let state = master.open.borrow().as_ref()?.1.group().leader_state();
             (state.leader.is_none() && !state.is_self).then_some(state.term)
         };
-        let Some(term) = self.master(host).and_then(|(_, master)| term_of(&master)) else { return Ok(()) };
+        let Some(term) = self.master(host).and_then(|(_, master)| term_of(&master)) else {
+            return Ok(());
+        };
         let risen = self.voted.insert(host, term).is_some_and(|before| term > before);
         if !risen {
             return Ok(());
         }
-        // After its restart the voter hears the old leader first, and the candidate that it voted for a while later.
+        // After its restart the voter hears the old leader first, and the candidate that it voted
+        // for a while later.
         let leader = self.leader();
         self.kill(host)?;
         self.later(1, Act::Start(host));
@@ -241,20 +277,26 @@ impl World {
         tracing::info!(%host, rotten, "a bit flips on the disk of a minion");
     }
 
-    /// The disk takes no writes: a minion's until it is mended, a master's until it ends of it. A master that is down writes none.
+    /// The disk takes no writes: a minion's until it is mended, a master's until it ends of it. A
+    /// master that is down writes none.
     fn refuse(&mut self, host: Host, kind: ErrorKind) {
         self.minions_at(host).for_each(|minion| minion.disk.refuse(Some(kind)));
-        let Some((_, master)) = self.master(host).filter(|_| !self.down.contains(&host)) else { return };
+        let Some((_, master)) = self.master(host).filter(|_| !self.down.contains(&host)) else {
+            return;
+        };
         if !self.lost.contains(&host) {
             self.tampered.insert(host);
             master.engine.fail_writes(kind);
         }
     }
 
-    /// Damages the disk of a master that is down, unless another one is not whole yet, or the voters without it are no
-    /// majority: what a demotion has left of three is lost with one of two.
+    /// Damages the disk of a master that is down, unless another one is not whole yet, or the
+    /// voters without it are no majority: what a demotion has left of three is lost with one of
+    /// two.
     fn damage(&mut self, host: Host, rots: bool) -> Result<(), RunError> {
-        let Some((at, master)) = self.master(host).filter(|_| self.down.contains(&host)) else { return Ok(()) };
+        let Some((at, master)) = self.master(host).filter(|_| self.down.contains(&host)) else {
+            return Ok(());
+        };
         if !self.is_whole() || !self.can_spare(master.id.get()) {
             return Ok(());
         }
@@ -265,13 +307,16 @@ impl World {
             }
             return Ok(());
         }
-        master.wipe().map_err(|error| RunError::Setup { seed: self.seed, cause: error.to_string() })?;
-        // As `saltern-master run` does: a master whose data directory holds its credentials and nothing else takes no part.
+        master
+            .wipe()
+            .map_err(|error| RunError::Setup { seed: self.seed, cause: error.to_string() })?;
+        // As `saltern-master run` does: a master whose data directory holds its credentials and
+        // nothing else takes no part.
         if planted::is(Planted::ReusedNodeId) { Ok(()) } else { self.ask_for_fresh_id(at) }
     }
 
-    /// Whether the voters are a majority without this one, according to the master that has applied most; of a cluster that is down,
-    /// the third of three is one that can be spared.
+    /// Whether the voters are a majority without this one, according to the master that has applied
+    /// most; of a cluster that is down, the third of three is one that can be spared.
     fn can_spare(&self, id: MasterId) -> bool {
         let newest = self.masters.iter().filter_map(|master| {
             let open = master.open.borrow();
@@ -283,7 +328,8 @@ impl World {
         newest.max().is_none_or(|(_, spare)| spare)
     }
 
-    /// Whether every master that votes is the one that stands on a disk here, and none waits for a fresh id.
+    /// Whether every master that votes is the one that stands on a disk here, and none waits for a
+    /// fresh id.
     pub(crate) fn is_whole(&self) -> bool {
         if !self.lost.is_empty() || !self.tampered.is_empty() {
             return false;
@@ -310,7 +356,8 @@ impl World {
         newest.max().is_none_or(|(_, whole)| whole)
     }
 
-    /// Gives a link a fault. One that it has already is mended first: mending undoes the newest one only.
+    /// Gives a link a fault. One that it has already is mended first: mending undoes the newest one
+    /// only.
     pub(crate) fn cut(&mut self, a: Host, b: Host, act: Act) {
         self.mend(a, b);
         self.links.insert((a.min(b), a.max(b)), act);
@@ -333,7 +380,11 @@ impl World {
             Act::Stall(a, b) => self.sim.hold(a.name(), b.name()),
             Act::CutOneWay(from, to) => self.sim.partition_oneway(from.name(), to.name()),
             Act::Slow(a, b, ms) => {
-                self.sim.set_link_max_message_latency(a.name(), b.name(), Duration::from_millis(u64::from(ms)));
+                self.sim.set_link_max_message_latency(
+                    a.name(),
+                    b.name(),
+                    Duration::from_millis(u64::from(ms)),
+                );
             }
             _ => {}
         }
@@ -375,8 +426,14 @@ impl World {
         self.tampered.remove(&host);
         self.crash(host);
         let now = self.now();
-        self.masters.iter().filter(|master| master.host == host).for_each(|master| master.disk.power_off(now));
-        self.minions.iter().filter(|minion| minion.host == host).for_each(|minion| minion.power_off(now));
+        self.masters
+            .iter()
+            .filter(|master| master.host == host)
+            .for_each(|master| master.disk.power_off(now));
+        self.minions
+            .iter()
+            .filter(|minion| minion.host == host)
+            .for_each(|minion| minion.power_off(now));
         for other in self.shape.hosts().filter(|other| *other != host) {
             self.sim.repair(host.name(), other.name());
             if let Some(fault) = self.links.get(&(host.min(other), host.max(other))) {
@@ -398,6 +455,9 @@ impl World {
         for master in self.masters.iter().filter(|master| master.host == host) {
             master.crash(&mut keep);
         }
-        self.minions.iter().filter(|minion| minion.host == host).for_each(|minion| minion.crash(self.crashed));
+        self.minions
+            .iter()
+            .filter(|minion| minion.host == host)
+            .for_each(|minion| minion.crash(self.crashed));
     }
 }

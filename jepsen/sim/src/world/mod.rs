@@ -1,12 +1,13 @@
-//! One simulated run: builds the machines, lets time pass, makes and mends faults, and reads everything at the end.
+//! One simulated run: builds the machines, lets time pass, makes and mends faults, and reads
+//! everything at the end.
 //!
 //! ```text
 //!   forming ─▶ quiet ─▶ faults under load ─▶ healed under load ─▶ every job done ─▶ final reads on every master
 //! ```
 //!
-//! **Invariants.** The world acts between steps of simulated time, never during one. Phases are bounded in simulated time: a
-//! cluster that does not come together is an error, one that does not finish its jobs is read as it stands, and the checker
-//! says what is missing.
+//! **Invariants.** The world acts between steps of simulated time, never during one. Phases are
+//! bounded in simulated time: a cluster that does not come together is an error, one that does not
+//! finish its jobs is read as it stands, and the checker says what is missing.
 
 pub(crate) mod acts;
 mod error;
@@ -35,9 +36,9 @@ use saltern_consensus::raft::runtime::seed_elections;
 use saltern_members::bootstrap;
 use saltern_wire::crypto::Identity;
 use saltern_wire::master::{MasterState, VOTERS_MAX};
-use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::KeyStatus;
-use saltern_wire::{RequestId, LogIndex};
+use saltern_wire::testing::planted::{self, Planted};
+use saltern_wire::{LogIndex, RequestId};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -58,7 +59,8 @@ const QUIET: Duration = Duration::from_secs(2);
 /// How long the last submissions may take once everything is mended.
 const SETTLING_MAX: Duration = Duration::from_secs(60);
 
-/// How long open jobs may take once everything is mended: minions that stay away from a master do so for seconds.
+/// How long open jobs may take once everything is mended: minions that stay away from a master do
+/// so for seconds.
 const LIVENESS_MAX: Duration = Duration::from_secs(120);
 
 /// How long masters may take to hold the same entries once nothing happens any more.
@@ -70,10 +72,12 @@ const CALM_AFTER: Duration = Duration::from_secs(3);
 /// How often a kernel writes out what was never synced. Only planted bugs leave anything.
 const WRITE_BACK_EVERY: Duration = Duration::from_secs(5);
 
-/// Segments under way in one direction of a connection, and connections that wait to be accepted: turmoil panics above.
+/// Segments under way in one direction of a connection, and connections that wait to be accepted:
+/// turmoil panics above.
 const TCP_CAPACITY: usize = 4_096;
 
-/// Keeps the world's random numbers apart from others of the same seed; operators take the following ones.
+/// Keeps the world's random numbers apart from others of the same seed; operators take the
+/// following ones.
 const STREAM: u64 = 2;
 
 /// What is to be run.
@@ -254,8 +258,10 @@ impl World {
             rng
         };
         let rejected = shape.stranger().filter(|minion| !plan.rejects(*minion));
-        let mut keys: Vec<_> =
-            minions.iter().map(|minion| (minion.id.clone(), Some(minion.host) != rejected)).collect();
+        let mut keys: Vec<_> = minions
+            .iter()
+            .map(|minion| (minion.id.clone(), Some(minion.host) != rejected))
+            .collect();
         let batches = shape.batches;
         let doubled = shape.doubled;
         let load = Load {
@@ -270,7 +276,8 @@ impl World {
             Operator::new(number, stream(number as u64), keys, load.clone(), history.clone())
         });
         let operators = operators.collect();
-        let miner = shape.mine.then(|| Miner::new(stream(100), shape.minions().collect(), history.clone()));
+        let miner =
+            shape.mine.then(|| Miner::new(stream(100), shape.minions().collect(), history.clone()));
         let pusher = shape.pushes.then(|| Pusher::new(stream(110), history.clone()));
         let names = shape.masters().map(Host::name).collect();
         history.note("simulation", Op::Begin { masters: names }, 0, Duration::ZERO);
@@ -366,7 +373,8 @@ impl World {
 
     /// Whether no operator waits for an answer to a submission.
     fn is_quiet(&self) -> bool {
-        self.operators.iter().all(Operator::is_idle) && self.miner.as_ref().is_none_or(Miner::is_idle)
+        self.operators.iter().all(Operator::is_idle)
+            && self.miner.as_ref().is_none_or(Miner::is_idle)
     }
 
     fn pass(&mut self, time: Duration) -> Result<(), RunError> {
@@ -410,8 +418,9 @@ impl World {
         Err(RunError::Stuck { seed, what, within })
     }
 
-    /// Waits until every master is back. What gets lost here is never sent again, and a leader waits for ten minutes for the word that a
-    /// snapshot is installed. A kernel sends it again, or ends the connection within seconds, as the leader's restart does.
+    /// Waits until every master is back. What gets lost here is never sent again, and a leader
+    /// waits for ten minutes for the word that a snapshot is installed. A kernel sends it again, or
+    /// ends the connection within seconds, as the leader's restart does.
     fn become_whole(&mut self) -> Result<(), RunError> {
         let is_whole = |world: &Self| world.joining.is_idle() && world.is_whole();
         if self.until(FORMING_MAX, is_whole)? {
@@ -424,7 +433,8 @@ impl World {
         self.need("the return of every master", is_whole)
     }
 
-    /// Bootstraps the cluster, has the other masters join, and waits until every minion is accepted and attached.
+    /// Bootstraps the cluster, has the other masters join, and waits until every minion is accepted
+    /// and attached.
     fn form(&mut self) -> Result<(), RunError> {
         self.begin("forming");
         self.need("the first master's start", |world| world.masters[0].open.borrow().is_some())?;
@@ -432,9 +442,14 @@ impl World {
             self.join(at)?;
         }
         self.need("the activity of every master", Self::is_complete)?;
-        self.need("the acceptance of every minion", |world| world.operators.iter().all(Operator::is_idle))?;
+        self.need("the acceptance of every minion", |world| {
+            world.operators.iter().all(Operator::is_idle)
+        })?;
         self.need("every minion's attachment", |world| {
-            world.minions.iter().all(|minion| Some(minion.host) == world.rejected || is_attached(minion))
+            world
+                .minions
+                .iter()
+                .all(|minion| Some(minion.host) == world.rejected || is_attached(minion))
         })
     }
 
@@ -446,8 +461,8 @@ impl World {
         }
     }
 
-    /// A master that was cut off may have served a minion for a while after its key was rejected. Now every one of them has applied
-    /// that, and had the time to act on it.
+    /// A master that was cut off may have served a minion for a while after its key was rejected.
+    /// Now every one of them has applied that, and had the time to act on it.
     fn look_for_the_rejected(&mut self) -> Result<(), RunError> {
         if self.rejected != self.shape.stranger() {
             self.pass(QUIET)?;
@@ -469,21 +484,34 @@ impl World {
         join[0] ^= 0xff;
         let identity = Identity::from_seed(secret);
         let config = self.masters[at].config.clone();
-        let first =
-            self.masters[0].open.borrow().as_ref().map(|(requests, consensus)| (Rc::clone(requests), consensus.clone()));
-        let Some((requests, consensus)) = first else { return Err(setup("the first master is gone".into())) };
+        let first = self.masters[0]
+            .open
+            .borrow()
+            .as_ref()
+            .map(|(requests, consensus)| (Rc::clone(requests), consensus.clone()));
+        let Some((requests, consensus)) = first else {
+            return Err(setup("the first master is gone".into()));
+        };
         let request = RequestId::from_bytes(request);
         let mut ticket = requests.ask(Ask::Token { request });
         let end = self.now() + FORMING_MAX;
         let grant = loop {
             match requests.answer(ticket) {
                 Some(Answered::Token(secret)) => {
-                    ticket = requests.ask(self.masters[at].join(&identity, secret, RequestId::from_bytes(join)));
+                    ticket = requests.ask(self.masters[at].join(
+                        &identity,
+                        secret,
+                        RequestId::from_bytes(join),
+                    ));
                 }
                 Some(Answered::Joined(grant)) => break grant,
                 Some(other) => return Err(setup(format!("{} may not join: {other:?}", config.id))),
                 None if self.now() >= end => {
-                    return Err(RunError::Stuck { seed, what: "the answer to a join", within: FORMING_MAX });
+                    return Err(RunError::Stuck {
+                        seed,
+                        what: "the answer to a join",
+                        within: FORMING_MAX,
+                    });
                 }
                 None => self.advance()?,
             }
@@ -499,13 +527,19 @@ impl World {
         self.masters.iter().all(|master| {
             let open = master.open.borrow();
             let Some((_, consensus)) = open.as_ref() else { return false };
-            let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
+            let master_list =
+                consensus.tables().master_list().and_then(|signed| signed.peek().ok());
             let active = master_list.map_or(0, |master_list| {
-                master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
+                master_list
+                    .masters
+                    .iter()
+                    .filter(|master| master.state == MasterState::Active)
+                    .count()
             });
             let members = consensus.group().leader_state();
             let voters_wanted = self.masters.len().min(VOTERS_MAX);
-            active == self.masters.len() && (members.voters.len() >= voters_wanted || self.masters.len() == 4)
+            active == self.masters.len()
+                && (members.voters.len() >= voters_wanted || self.masters.len() == 4)
         })
     }
 
@@ -529,13 +563,18 @@ impl World {
 
     fn all_done(&self) -> bool {
         self.masters.iter().all(|master| {
-            master.open.borrow().as_ref().is_some_and(|(_, consensus)| consensus.tables().counts().open_jobs == 0)
+            master
+                .open
+                .borrow()
+                .as_ref()
+                .is_some_and(|(_, consensus)| consensus.tables().counts().open_jobs == 0)
         })
     }
 
     /// Whether every master has applied the same entries.
     fn agree(&self) -> bool {
-        let applied = self.masters.iter().map(|master| Some(master.open.borrow().as_ref()?.1.revision()));
+        let applied =
+            self.masters.iter().map(|master| Some(master.open.borrow().as_ref()?.1.revision()));
         let applied: BTreeSet<Option<LogIndex>> = applied.collect();
         applied.len() == 1 && !applied.contains(&None)
     }
@@ -543,18 +582,22 @@ impl World {
     /// Whether the cluster stands at the newest feature level that all of its masters know.
     fn is_risen(&self) -> bool {
         let known = self.masters.iter().map(|master| master.level.get()).min();
-        let stands = |master: &Rc<Master>| master.open.borrow().as_ref().map(|(_, consensus)| consensus.tables().level());
+        let stands = |master: &Rc<Master>| {
+            master.open.borrow().as_ref().map(|(_, consensus)| consensus.tables().level())
+        };
         self.masters.iter().all(|master| stands(master) >= known)
     }
 
     fn read(&self) -> Result<(), RunError> {
         for master in &self.masters {
             let name = master.host.name();
-            let Some(consensus) = master.open.borrow().as_ref().map(|(_, consensus)| consensus.clone()) else { continue };
-            read_all(consensus.tables(), &name, self.now(), &self.history).map_err(|error| RunError::Read {
-                seed: self.seed,
-                master: name,
-                cause: error.to_string(),
+            let Some(consensus) =
+                master.open.borrow().as_ref().map(|(_, consensus)| consensus.clone())
+            else {
+                continue;
+            };
+            read_all(consensus.tables(), &name, self.now(), &self.history).map_err(|error| {
+                RunError::Read { seed: self.seed, master: name, cause: error.to_string() }
             })?;
         }
         Ok(())

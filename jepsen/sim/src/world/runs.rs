@@ -11,8 +11,8 @@ const PUSH_EVERY_MS: u128 = 400;
 impl World {
     /// Asks any master for the next push, if one is due. A push that fails is not repeated.
     pub(super) fn publish_trees(&mut self) {
-        let [before, number] =
-            [self.now().saturating_sub(self.shape.step()), self.now()].map(|at| at.as_millis() / PUSH_EVERY_MS);
+        let [before, number] = [self.now().saturating_sub(self.shape.step()), self.now()]
+            .map(|at| at.as_millis() / PUSH_EVERY_MS);
         if self.shape.runs
             && self.submitting
             && number > before
@@ -25,9 +25,12 @@ impl World {
 
     /// The runs as the first master holds them; another checker compares the masters.
     pub(super) fn judge_runs(&self) -> Vec<Violation> {
-        let Some((_, consensus)) = self.masters[0].open.borrow().clone().filter(|_| self.shape.runs) else {
+        let Some((_, consensus)) =
+            self.masters[0].open.borrow().clone().filter(|_| self.shape.runs)
+        else {
             return Vec::new();
         };
-        crate::runs::judge_all(consensus.tables()).unwrap_or_else(|error| vec![Violation::Empty(error.to_string())])
+        crate::runs::judge_all(consensus.tables())
+            .unwrap_or_else(|error| vec![Violation::Empty(error.to_string())])
     }
 }

@@ -1,4 +1,5 @@
-//! Cuts a voter's power right after its vote: the fault sequence that tells a vote on disk from one in memory.
+//! Cuts a voter's power right after its vote: the fault sequence that tells a vote on disk from one
+//! in memory.
 //!
 //! ```text
 //!   1  leader ╳ the other two                     one of them stands, and asks the other one
@@ -7,10 +8,12 @@
 //!   4  voter ── the candidate, which still leads  its log goes over what was acknowledged in between
 //! ```
 //!
-//! A voter that wrote its vote down refuses whatever the old leader sends, and cannot be elected in the same term. One that did
-//! not is in two majorities: two logs are acknowledged for the same places.
+//! A voter that wrote its vote down refuses whatever the old leader sends, and cannot be elected in
+//! the same term. One that did not is in two majorities: two logs are acknowledged for the same
+//! places.
 //!
-//! **Invariant.** It mends every link that it cuts and starts every master that it switches off, even when it gives up.
+//! **Invariant.** It mends every link that it cuts and starts every master that it switches off,
+//! even when it gives up.
 
 use crate::machine::Master;
 use crate::plan::{Act, Host};
@@ -24,7 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(6);
 /// How long the voter is without power: longer than what the candidate sent is on its way.
 const DARK_MS: u64 = 60;
 
-/// How long the voter hears the old leader only: that one keeps silent for two elections, when it has lost its majority.
+/// How long the voter hears the old leader only: that one keeps silent for two elections, when it
+/// has lost its majority.
 const APART_MS: u64 = 2_500;
 
 /// How long the voter hears the candidate only.
@@ -57,18 +61,32 @@ fn seen(master: &Master) -> Option<Seen> {
 }
 
 impl World {
-    /// Cuts off the leader of three healthy masters, and waits for the other two to hold an election.
+    /// Cuts off the leader of three healthy masters, and waits for the other two to hold an
+    /// election.
     pub(crate) fn lie_in_wait(&mut self) {
         let Some(leader) = self.leader() else { return };
-        if self.trigger.is_some() || !self.links.is_empty() || !self.down.is_empty() || self.masters.len() != 3 {
+        if self.trigger.is_some()
+            || !self.links.is_empty()
+            || !self.down.is_empty()
+            || self.masters.len() != 3
+        {
             return;
         }
-        let Some(term) = self.masters.iter().find(|m| m.host == leader).and_then(|m| seen(m)).map(|seen| seen.term)
+        let Some(term) = self
+            .masters
+            .iter()
+            .find(|m| m.host == leader)
+            .and_then(|m| seen(m))
+            .map(|seen| seen.term)
         else {
             return;
         };
         for other in self.shape.masters().filter(|other| *other != leader) {
-            self.cut(leader.min(other), leader.max(other), Act::Cut(leader.min(other), leader.max(other)));
+            self.cut(
+                leader.min(other),
+                leader.max(other),
+                Act::Cut(leader.min(other), leader.max(other)),
+            );
         }
         self.trigger = Some(Trigger { leader, term, seen: None, until: self.now() + PATIENCE });
     }
@@ -87,29 +105,40 @@ impl World {
 
     /// The master whose term rises first is the candidate; the one whose term rises next has voted.
     fn watch_votes(&mut self, trigger: Trigger) {
-        let others: Vec<Rc<Master>> = self.masters.iter().filter(|m| m.host != trigger.leader).cloned().collect();
+        let others: Vec<Rc<Master>> =
+            self.masters.iter().filter(|m| m.host != trigger.leader).cloned().collect();
         let risen: Vec<Host> = others
             .iter()
             .filter(|master| seen(master).is_some_and(|seen| seen.term > trigger.term))
             .map(|master| master.host)
             .collect();
-        let led = others.iter().any(|m| seen(m).is_some_and(|seen| seen.term > trigger.term && seen.knows_leader));
+        let led = others
+            .iter()
+            .any(|m| seen(m).is_some_and(|seen| seen.term > trigger.term && seen.knows_leader));
         match risen[..] {
             [] => {}
             [candidate] if !led => {
-                let voter = others.iter().map(|m| m.host).find(|host| *host != candidate).unwrap_or(candidate);
+                let voter = others
+                    .iter()
+                    .map(|m| m.host)
+                    .find(|host| *host != candidate)
+                    .unwrap_or(candidate);
                 // From here on the voter hears requests for votes only by what is on its way.
                 self.trigger = Some(Trigger { seen: Some((candidate, voter)), ..trigger });
             }
-            // Both terms rose at once, or one of them leads already: voter and candidate cannot be told apart.
+            // Both terms rose at once, or one of them leads already: voter and candidate cannot be
+            // told apart.
             _ => self.give_up(trigger),
         }
     }
 
-    /// Cuts the candidate's words off when the vote is given, and the voter's power when the candidate leads by it.
+    /// Cuts the candidate's words off when the vote is given, and the voter's power when the
+    /// candidate leads by it.
     fn strike(&mut self, trigger: Trigger, candidate: Host, voter: Host) {
         let state = |host: Host| self.masters.iter().find(|m| m.host == host).and_then(|m| seen(m));
-        let (Some(stands), Some(votes)) = (state(candidate), state(voter)) else { return self.give_up(trigger) };
+        let (Some(stands), Some(votes)) = (state(candidate), state(voter)) else {
+            return self.give_up(trigger);
+        };
         if votes.knows_leader && votes.term > trigger.term {
             return self.give_up(trigger);
         }

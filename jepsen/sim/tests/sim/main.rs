@@ -1,4 +1,5 @@
-//! Simulated clusters. `ops/test` builds them with `.config/sim.toml`: unoptimised they take five times as long.
+//! Simulated clusters. `ops/test` builds them with `.config/sim.toml`: unoptimised they take five
+//! times as long.
 
 mod files;
 mod planted;

@@ -1,6 +1,8 @@
-//! Nine of the planted bugs are caught in a few runs of the simulation; all of them: `saltern-sim planted`.
+//! Nine of the planted bugs are caught in a few runs of the simulation; all of them:
+//! `saltern-sim planted`.
 //!
-//! Each hunt runs the seed that catches its bug once more without it, and nothing may be broken then.
+//! Each hunt runs the seed that catches its bug once more without it, and nothing may be broken
+//! then.
 
 use saltern_sim::hunt::Hunt;
 use saltern_wire::testing::planted::Planted;
@@ -9,8 +11,10 @@ use std::path::Path;
 /// Runs that one hunt may take.
 const SEEDS_MAX: u64 = 8;
 
-/// How the loss of a committed entry shows. The seed decides whether a checker of ours or Raft's own assertion sees it first.
-const COMMITTED_IS_LOST: &[&str] = &["applied different entries", "with a log that ends at", "self.committed()"];
+/// How the loss of a committed entry shows. The seed decides whether a checker of ours or Raft's
+/// own assertion sees it first.
+const COMMITTED_IS_LOST: &[&str] =
+    &["applied different entries", "with a log that ends at", "self.committed()"];
 
 fn caught(bug: Planted, says: &[&str]) {
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-sim"));
@@ -40,8 +44,8 @@ fn a_master_that_gives_the_ca_away_is_caught() {
     caught(Planted::WholeKeyEach, &["make up the key of the CA"]);
 }
 
-/// Raft's own check sees that a follower would cut off what is committed. Where it is found, in the middle of a run, a second
-/// panic may end the whole process.
+/// Raft's own check sees that a follower would cut off what is committed. Where it is found, in the
+/// middle of a run, a second panic may end the whole process.
 #[test]
 fn a_vote_that_is_not_on_disk_is_caught() {
     caught(Planted::VoteNotPersisted, &["panic: "]);

@@ -1,4 +1,5 @@
-//! Runs of states while files and pillar move on, and masters are killed, frozen, cut off and replaced.
+//! Runs of states while files and pillar move on, and masters are killed, frozen, cut off and
+//! replaced.
 
 use saltern_repository::MemoryRepository;
 use saltern_sim::many::{differing, run_all};
@@ -25,14 +26,25 @@ fn the_same_seed_gives_the_same_runs() {
 
 #[test]
 fn a_run_that_mixes_revisions_is_noticed() {
-    let first = |tree| [(Environment::base(), runs::write(&MemoryRepository::default(), tree, "1").expect("written"))];
-    let named = Revisions { files: first(TreeKind::Files).into(), pillar: first(TreeKind::Pillar).into() };
+    let first = |tree| {
+        [(
+            Environment::base(),
+            runs::write(&MemoryRepository::default(), tree, "1").expect("written"),
+        )]
+    };
+    let named =
+        Revisions { files: first(TreeKind::Files).into(), pillar: first(TreeKind::Pillar).into() };
     let judge = |last: &str| {
         let diff = format!("- files=1 pillar=1\n+ files=1 {last}");
-        runs::judge(&named, &serde_json::json!({"file_|-second_|-/out_|-managed": {"changes": {"diff": diff}}}))
+        runs::judge(
+            &named,
+            &serde_json::json!({"file_|-second_|-/out_|-managed": {"changes": {"diff": diff}}}),
+        )
     };
     assert_eq!(judge("files=1 pillar=1"), Ok(()));
-    for (last, says) in [("files=2 pillar=1", "files 2"), ("files=1 pillar=3", "pillar 3"), ("", "not whole")] {
+    for (last, says) in
+        [("files=2 pillar=1", "files 2"), ("files=1 pillar=3", "pillar 3"), ("", "not whole")]
+    {
         assert!(judge(last).expect_err(last).contains(says));
     }
 }

@@ -1,8 +1,8 @@
-//! Simulated clusters of every shape: sixty seeds that are always the same, twenty fresh ones, the seeds that
-//! found something once, and the same seed twice.
+//! Simulated clusters of every shape: sixty seeds that are always the same, twenty fresh ones, the
+//! seeds that found something once, and the same seed twice.
 //!
-//! `SALTERN_SIM_SEEDS=N` runs N fresh ones instead of twenty. One that breaks something is kept in `jepsen/seeds.txt`, and is no longer
-//! fresh from then on: commit it with the fix.
+//! `SALTERN_SIM_SEEDS=N` runs N fresh ones instead of twenty. One that breaks something is kept in
+//! `jepsen/seeds.txt`, and is no longer fresh from then on: commit it with the fix.
 
 use saltern_sim::many::{Outcome, differing, run_all};
 use saltern_sim::plan::shape::Shape;
@@ -11,10 +11,12 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::path::Path;
 
-/// Faults of a run here: enough for a power cut of all masters in the middle, few enough for eighty runs.
+/// Faults of a run here: enough for a power cut of all masters in the middle, few enough for eighty
+/// runs.
 const FAULTS: usize = 4;
 
-/// Machines of a cluster here. Larger ones run in campaigns (`jepsen/campaign`): they cost several times as much.
+/// Machines of a cluster here. Larger ones run in campaigns (`jepsen/campaign`): they cost several
+/// times as much.
 const HOSTS_MAX: usize = 7;
 
 /// The first `count` seeds from `first` on whose clusters are small enough.
@@ -26,10 +28,22 @@ fn full(first: u64, count: usize) -> Vec<Options> {
 
 /// Fails with every run that broke something, and the line that replays it.
 fn all_good(outcomes: &[Outcome]) {
-    let broken: Vec<String> =
-        outcomes.iter().filter(|outcome| !outcome.broken.is_empty()).map(ToString::to_string).collect();
-    assert!(broken.is_empty(), "{} of {} runs broke something:\n{}", broken.len(), outcomes.len(), broken.join("\n"));
-    assert!(outcomes.iter().all(|outcome| outcome.operations > 20), "a run without operations shows nothing");
+    let broken: Vec<String> = outcomes
+        .iter()
+        .filter(|outcome| !outcome.broken.is_empty())
+        .map(ToString::to_string)
+        .collect();
+    assert!(
+        broken.is_empty(),
+        "{} of {} runs broke something:\n{}",
+        broken.len(),
+        outcomes.len(),
+        broken.join("\n")
+    );
+    assert!(
+        outcomes.iter().all(|outcome| outcome.operations > 20),
+        "a run without operations shows nothing"
+    );
 }
 
 #[test]
@@ -39,7 +53,8 @@ fn sixty_seeds_keep_every_promise() {
 
 #[test]
 fn twenty_fresh_seeds_keep_every_promise() {
-    let count = std::env::var("SALTERN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(20);
+    let count =
+        std::env::var("SALTERN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(20);
     let drawn = RandomState::new().hash_one(std::process::id());
     let first = drawn >> 16;
     println!("{count} seeds from {first} on");
@@ -80,7 +95,8 @@ fn the_classic_plan_keeps_every_promise() {
 
 #[test]
 fn the_same_seed_gives_the_same_bytes() {
-    let classic = (1..=2).map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Classic, seed) });
+    let classic =
+        (1..=2).map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Classic, seed) });
     let all: Vec<Options> = classic.chain(full(1, 3)).collect();
     let wrong = differing(&all);
     assert!(wrong.is_empty(), "{wrong:#?}");

@@ -1,7 +1,9 @@
-//! Hostile commits, and the most expensive commit that masters accept, through every entrance that takes one.
+//! Hostile commits, and the most expensive commit that masters accept, through every entrance that
+//! takes one.
 //!
-//! The entrances are `git push`, the upload of `saltern files push`, a remote and a watched directory. The attackers are two
-//! authors whose tokens may push only to environments of their own.
+//! The entrances are `git push`, the upload of `saltern files push`, a remote and a watched
+//! directory. The attackers are two authors whose tokens may push only to environments of their
+//! own.
 
 use super::entrances::Input;
 use super::{Attack, Attempt, Verdict};
@@ -28,11 +30,13 @@ const PATH_BYTES: usize = TREE_PATHS_BYTES_MAX / (2 * TREE_FILES_MAX);
 /// Every accepted tree has this file, by which its arrival is noticed.
 const MARKER: &str = "marker";
 
-/// How often an entrance is tried, a second apart, while masters are busy or have not yet looked at it.
+/// How often an entrance is tried, a second apart, while masters are busy or have not yet looked at
+/// it.
 const TRIES: usize = 300;
 
 /// Words of an answer that ask the client to try again.
-const PASSING: [&str; 5] = ["no quorum", "outcome is unknown", "ask another", "voters that it needs", "push again"];
+const PASSING: [&str; 5] =
+    ["no quorum", "outcome is unknown", "ask another", "voters that it needs", "push again"];
 
 // The entrances. A remote and a watched directory are read when a route asks for it.
 const GIT_PUSH: &str = "POST /git/{tree}/{service}";
@@ -68,7 +72,11 @@ impl Commits {
     pub fn configuration(&self) -> String {
         let remote = self.path("remote.git");
         let watched = self.path("watched");
-        format!("gitfs_remotes: [{remote:?}]\ngitfs_update_interval: 3600\nfile_roots: {{watched: [{watched:?}]}}\n")
+        format!(
+            "gitfs_remotes: [{remote:?}]\n\
+             gitfs_update_interval: 3600\n\
+             file_roots: {{watched: [{watched:?}]}}\n"
+        )
     }
 
     /// Sends all commits, and notes each answer in `attack`.
@@ -89,14 +97,29 @@ impl Commits {
         let too_long = "paths of the tree have more than";
 
         let linked = Objects::linked_directories(16)?;
-        expect(GIT_PUSH, "links to huge directories, pushed", &author.push(&linked, None).await?, too_much);
+        expect(
+            GIT_PUSH,
+            "links to huge directories, pushed",
+            &author.push(&linked, None).await?,
+            too_much,
+        );
         self.serve_remote(&linked).await?;
-        expect(UPDATE, "links to huge directories, fetched", &update(world, too_much).await?, too_much);
+        expect(
+            UPDATE,
+            "links to huge directories, fetched",
+            &update(world, too_much).await?,
+            too_much,
+        );
         self.git(&["update-ref", "-d", "refs/heads/fetched"], Stdio::null()).await?;
 
         let mut bomb = linked;
         bomb.deltas = vec![bomb.deltas[0].clone(); 40];
-        expect(GIT_PUSH, "a pack that expands to gigabytes", &author.push(&bomb, None).await?, "expands to more than");
+        expect(
+            GIT_PUSH,
+            "a pack that expands to gigabytes",
+            &author.push(&bomb, None).await?,
+            "expands to more than",
+        );
 
         let long = Objects::long_paths()?;
         expect(GIT_PUSH, "long paths, pushed", &author.push(&long, None).await?, too_long);
@@ -106,17 +129,32 @@ impl Commits {
         self.watch("harmless")?;
 
         let modes = Objects::endless_modes()?;
-        expect(UPLOAD, "millions of modes, uploaded", &author.upload(&modes, None).await?, "list of modes is longer");
+        expect(
+            UPLOAD,
+            "millions of modes, uploaded",
+            &author.upload(&modes, None).await?,
+            "list of modes is longer",
+        );
         Ok(())
     }
 
-    async fn send_largest(&self, attack: &Attack<'_>, ada: &Author, bob: &Author) -> anyhow::Result<()> {
+    async fn send_largest(
+        &self,
+        attack: &Attack<'_>,
+        ada: &Author,
+        bob: &Author,
+    ) -> anyhow::Result<()> {
         let world = attack.world;
         let expect = |entrance, what: &str, answer: &str, words: &str| {
             note(attack, entrance, what, Verdict::Accepted, answer, words)
         };
 
-        expect(OFFER, "an offer of the most objects", &bob.offer_most_objects().await?, "\"missing\":");
+        expect(
+            OFFER,
+            "an offer of the most objects",
+            &bob.offer_most_objects().await?,
+            "\"missing\":",
+        );
 
         // The second revision changes every file, so that masters compare two such trees.
         let first = Objects::largest(FILE)?;
@@ -124,7 +162,8 @@ impl Commits {
         let mut previous = None;
         for objects in [&first, &second] {
             let replaces = bob.dir_layer().await?;
-            let (pushed, uploaded) = tokio::try_join!(ada.push(objects, previous), bob.upload(objects, replaces))?;
+            let (pushed, uploaded) =
+                tokio::try_join!(ada.push(objects, previous), bob.upload(objects, replaces))?;
             expect(GIT_PUSH, "the largest tree, pushed", &pushed, "ok refs/heads/ada");
             expect(UPLOAD, "the largest tree, uploaded", &uploaded, "\"changed\":true");
             previous = Some(objects.commit()?.id()?);
@@ -147,7 +186,12 @@ impl Commits {
         );
         self.watch_copies("largest", "", PATH_BYTES - "000/".len())?;
         for environment in ["fetched", "watched"] {
-            expect(UPDATE, &format!("the largest tree, {environment}"), &arrival(world, environment).await?, "arrived");
+            expect(
+                UPDATE,
+                &format!("the largest tree, {environment}"),
+                &arrival(world, environment).await?,
+                "arrived",
+            );
         }
         self.watch("harmless")
     }
@@ -158,8 +202,16 @@ impl Commits {
 
     async fn git(&self, arguments: &[&str], input: Stdio) -> anyhow::Result<()> {
         let mut git = Command::new("git");
-        git.args(arguments).env("GIT_DIR", self.path("remote.git")).env("GIT_CONFIG_GLOBAL", "/dev/null");
-        let output = git.stdin(input).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?.wait_with_output().await?;
+        git.args(arguments)
+            .env("GIT_DIR", self.path("remote.git"))
+            .env("GIT_CONFIG_GLOBAL", "/dev/null");
+        let output = git
+            .stdin(input)
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()?
+            .wait_with_output()
+            .await?;
         ensure!(output.status.success(), "git {arguments:?}: {}", said(&output));
         Ok(())
     }
@@ -168,7 +220,11 @@ impl Commits {
     async fn serve_remote(&self, objects: &Objects) -> anyhow::Result<()> {
         fs::write(self.path("new.pack"), objects.pack()?)?;
         self.git(&["index-pack", "--stdin"], fs::File::open(self.path("new.pack"))?.into()).await?;
-        self.git(&["update-ref", "refs/heads/fetched", &objects.commit()?.id()?.to_string()], Stdio::null()).await
+        self.git(
+            &["update-ref", "refs/heads/fetched", &objects.commit()?.id()?.to_string()],
+            Stdio::null(),
+        )
+        .await
     }
 
     /// Switches the watched link to the directory `name`.
@@ -177,8 +233,9 @@ impl Commits {
         Ok(fs::rename(self.path("next"), self.path("watched"))?)
     }
 
-    /// Has masters watch the new directory `name`. Below `prefix` it holds nearly the most files and directories that a tree may
-    /// have, with names of `name_bytes`: one directory of 500 entries, and links to it.
+    /// Has masters watch the new directory `name`. Below `prefix` it holds nearly the most files
+    /// and directories that a tree may have, with names of `name_bytes`: one directory of 500
+    /// entries, and links to it.
     fn watch_copies(&self, name: &str, prefix: &str, name_bytes: usize) -> anyhow::Result<()> {
         let top = self.path(name).join(prefix);
         let original = top.join("000");
@@ -197,19 +254,37 @@ impl Commits {
 }
 
 /// Notes an attempt. It got the `expected` verdict if its answer contains `words`.
-fn note(attack: &Attack<'_>, entrance: &'static str, what: &str, expected: Verdict, answer: &str, words: &str) {
+fn note(
+    attack: &Attack<'_>,
+    entrance: &'static str,
+    what: &str,
+    expected: Verdict,
+    answer: &str,
+    words: &str,
+) {
     let verdict = if answer.contains(words) { expected } else { Verdict::Failed };
-    attack.note(Attempt { input: Input::Commit, entrance, what: what.into(), expected }, verdict, answer);
+    attack.note(
+        Attempt { input: Input::Commit, entrance, what: what.into(), expected },
+        verdict,
+        answer,
+    );
 }
 
 /// Runs `saltern` as an admin at the master with this `number`, and returns all that it prints.
 async fn saltern(world: &World, number: usize, arguments: &[&str]) -> anyhow::Result<String> {
     let fleet = &world.cluster.fleet;
     let server = format!("unix://{}", fleet.masters[number].socket().display());
-    Ok(said(&Command::new(&fleet.binaries().cli).args(arguments).env("SALTERN_SERVER", server).output().await?))
+    Ok(said(
+        &Command::new(&fleet.binaries().cli)
+            .args(arguments)
+            .env("SALTERN_SERVER", server)
+            .output()
+            .await?,
+    ))
 }
 
-/// Has one master after the other read its sources, until one says `words`. Only one of them watches the directory.
+/// Has one master after the other read its sources, until one says `words`. Only one of them
+/// watches the directory.
 async fn update(world: &World, words: &str) -> anyhow::Result<String> {
     let mut answers = String::new();
     for number in (0..world.cluster.fleet.masters.len()).cycle().take(12) {
@@ -237,7 +312,8 @@ async fn arrival(world: &World, environment: &str) -> anyhow::Result<String> {
     Ok(answer)
 }
 
-/// The holder of a token that may push to the environment of its own name. All of its requests go to the first master.
+/// The holder of a token that may push to the environment of its own name. All of its requests go
+/// to the first master.
 struct Author {
     name: &'static str,
     token: String,
@@ -248,7 +324,8 @@ struct Author {
 impl Author {
     fn new(world: &World, name: &'static str) -> anyhow::Result<Self> {
         let right = format!("+files/{name}");
-        let made = world.saltern(&[0], &["token", "create", name, "--role", "operator", "--push", &right])?;
+        let made = world
+            .saltern(&[0], &["token", "create", name, "--role", "operator", "--push", &right])?;
         ensure!(made.status.success(), "{}", said(&made));
 
         let fleet = &world.cluster.fleet;
@@ -263,21 +340,33 @@ impl Author {
     /// Sends what `git push` would, for a branch that stands at `old`.
     async fn push(&self, objects: &Objects, old: Option<ObjectId>) -> anyhow::Result<String> {
         let old = old.unwrap_or(ObjectId([0; 20]));
-        let command = format!("{old} {} refs/heads/{}\0report-status", objects.commit()?.id()?, self.name);
-        let body = [format!("{:04x}{command}0000", command.len() + 4).into_bytes(), objects.pack()?].concat();
-        self.post("/git/files/git-receive-pack", "application/x-git-receive-pack-request", &body).await
+        let command =
+            format!("{old} {} refs/heads/{}\0report-status", objects.commit()?.id()?, self.name);
+        let body =
+            [format!("{:04x}{command}0000", command.len() + 4).into_bytes(), objects.pack()?]
+                .concat();
+        self.post("/git/files/git-receive-pack", "application/x-git-receive-pack-request", &body)
+            .await
     }
 
     /// Sends what `saltern files push` would, in place of the layer `replaces`.
-    async fn upload(&self, objects: &Objects, replaces: Option<ObjectId>) -> anyhow::Result<String> {
+    async fn upload(
+        &self,
+        objects: &Objects,
+        replaces: Option<ObjectId>,
+    ) -> anyhow::Result<String> {
         let mut body = Vec::new();
         for Object { kind, content } in &objects.plain {
             body.extend_from_slice(kind.header(content.len() as u64).as_bytes());
             body.extend_from_slice(content);
         }
 
-        let mut route =
-            format!("/v1/files/push?environment={}&count={}&files={}", self.name, objects.plain.len(), objects.top()?);
+        let mut route = format!(
+            "/v1/files/push?environment={}&count={}&files={}",
+            self.name,
+            objects.plain.len(),
+            objects.top()?
+        );
         route.extend(objects.modes.map(|id| format!("&modes={id}")));
         route.extend(replaces.map(|id| format!("&replaces={id}")));
         self.post(&route, "application/octet-stream", &body).await
@@ -285,14 +374,17 @@ impl Author {
 
     /// Offers as many unknown objects as fit into a request. An id takes 43 bytes of JSON.
     async fn offer_most_objects(&self) -> anyhow::Result<String> {
-        let ids: Vec<String> = (0..API_BODY_BYTES_MAX / 44).map(|number| format!("{number:040x}")).collect();
-        let offer = serde_json::json!({ "tree": "files", "environment": self.name, "ids": ids }).to_string();
+        let ids: Vec<String> =
+            (0..API_BODY_BYTES_MAX / 44).map(|number| format!("{number:040x}")).collect();
+        let offer = serde_json::json!({ "tree": "files", "environment": self.name, "ids": ids })
+            .to_string();
         self.post("/v1/files/offer", "application/json", offer.as_bytes()).await
     }
 
     /// The layer that the next upload replaces.
     async fn dir_layer(&self) -> anyhow::Result<Option<ObjectId>> {
-        let offer = serde_json::json!({ "tree": "files", "environment": self.name, "ids": [] }).to_string();
+        let offer =
+            serde_json::json!({ "tree": "files", "environment": self.name, "ids": [] }).to_string();
         let answer = self.post("/v1/files/offer", "application/json", offer.as_bytes()).await?;
         let layer = answer.split_once("\"replaces\":\"").and_then(|(_, rest)| rest.get(..40));
         Ok(layer.map(str::parse).transpose()?)
@@ -311,9 +403,15 @@ impl Author {
     /// Returns the body of the answer. An error means that the master did not answer at all.
     async fn request(&self, route: &str, body: Option<(&str, &Path)>) -> anyhow::Result<String> {
         let mut curl = Command::new("curl");
-        curl.args(["-sS", "--noproxy", "*", "--oauth2-bearer", &self.token, "--cacert"]).arg(&self.ca_file);
+        curl.args(["-sS", "--noproxy", "*", "--oauth2-bearer", &self.token, "--cacert"])
+            .arg(&self.ca_file);
         if let Some((media_type, file)) = body {
-            curl.args(["-H", &format!("Content-Type: {media_type}"), "--data-binary", &format!("@{}", file.display())]);
+            curl.args([
+                "-H",
+                &format!("Content-Type: {media_type}"),
+                "--data-binary",
+                &format!("@{}", file.display()),
+            ]);
         }
         curl.arg(format!("{}{route}", self.server));
 
@@ -342,11 +440,13 @@ struct Objects {
 }
 
 impl Objects {
-    /// `count` directories of 31 MB, all but one of them a small delta, and a link into each that sorts before them.
+    /// `count` directories of 31 MB, all but one of them a small delta, and a link into each that
+    /// sorts before them.
     fn linked_directories(count: usize) -> anyhow::Result<Self> {
         let mut objects = Self::default();
         let empty = objects.add(ObjectKind::Blob, Vec::new())?;
-        let files: Vec<_> = (0..110_000).map(|number| entry(FILE, &numbered('f', number, 255), empty)).collect();
+        let files: Vec<_> =
+            (0..110_000).map(|number| entry(FILE, &numbered('f', number, 255), empty)).collect();
         let base = files.concat();
         let base_id = objects.add(ObjectKind::Tree, base.clone())?;
 
@@ -374,7 +474,8 @@ impl Objects {
         let mut objects = Self::default();
         let mut inner = (FILE, objects.add(ObjectKind::Blob, Vec::new())?);
         for width in [300, 300, 1, 1] {
-            let entries = (0..width).flat_map(|number| entry(inner.0, &numbered('f', number, 255), inner.1));
+            let entries =
+                (0..width).flat_map(|number| entry(inner.0, &numbered('f', number, 255), inner.1));
             inner = (DIRECTORY, objects.add(ObjectKind::Tree, entries.collect())?);
         }
         Ok(objects)
@@ -393,7 +494,8 @@ impl Objects {
         Ok(objects)
     }
 
-    /// One directory with the most files of `mode`, the most directories and the longest names that masters accept.
+    /// One directory with the most files of `mode`, the most directories and the longest names that
+    /// masters accept.
     fn largest(mode: &str) -> anyhow::Result<Self> {
         let mut objects = Self::default();
         let mut entries = Vec::new();
@@ -432,7 +534,8 @@ impl Objects {
         let mut pack = [*b"PACK", 2u32.to_be_bytes(), count.to_be_bytes()].concat();
         let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
         let mut append = |kind: u8, base: &[u8], content: &[u8]| {
-            // The first byte has the type and the lowest four bits of the size. The rest of the size follows.
+            // The first byte has the type and the lowest four bits of the size. The rest of the
+            // size follows.
             pack.push(0x80 | (kind << 4) | (content.len() & 0x0f) as u8);
             pack.extend(number_bytes(content.len() >> 4));
             pack.extend_from_slice(base);

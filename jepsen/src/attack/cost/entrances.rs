@@ -1,7 +1,9 @@
-//! Says for every route and every call of a minion whether it takes an input whose cost its sender controls.
+//! Says for every route and every call of a minion whether it takes an input whose cost its sender
+//! controls.
 //!
-//! **Invariants.** A new route fails the test below until it is listed, and a new call does not compile until it has an arm in
-//! [`of_call`]. A run fails unless it has sent each kind of input through every entrance that is listed for it.
+//! **Invariants.** A new route fails the test below until it is listed, and a new call does not
+//! compile until it has an arm in [`of_call`]. A run fails unless it has sent each kind of input
+//! through every entrance that is listed for it.
 
 use saltern_wire::session::Call;
 
@@ -44,7 +46,9 @@ impl Input {
                 "GET /ui/minions",
                 "GET /ui/keys",
             ],
-            Self::Pillar => &[PILLAR, "POST /v1/jobs", "GET /v1/minions/{id}/pillar", "GET /v1/pillar"],
+            Self::Pillar => {
+                &[PILLAR, "POST /v1/jobs", "GET /v1/minions/{id}/pillar", "GET /v1/pillar"]
+            }
             Self::Commit => &[
                 "POST /v1/files/offer",
                 "POST /v1/files/push",
@@ -56,7 +60,8 @@ impl Input {
     }
 }
 
-/// Returns the name under which `call` is listed as an entrance, or `None` if its cost is bounded by its length.
+/// Returns the name under which `call` is listed as an entrance, or `None` if its cost is bounded
+/// by its length.
 pub fn of_call(call: &Call) -> Option<&'static str> {
     match call {
         Call::MineGet { .. } => Some(MINE_GET),
@@ -156,7 +161,9 @@ mod tests {
     #[test]
     fn every_route_is_classified() {
         let mut served = BTreeSet::new();
-        for (path, handlers) in routes().chain(routes_in(include_str!("../../../../cluster/api/src/routes/git.rs"))) {
+        for (path, handlers) in
+            routes().chain(routes_in(include_str!("../../../../cluster/api/src/routes/git.rs")))
+        {
             for method in ["GET", "POST", "PUT", "DELETE"] {
                 if handlers.contains(&format!("{}(", method.to_lowercase())) {
                     served.insert(format!("{method} {path}"));
@@ -164,7 +171,8 @@ mod tests {
             }
         }
 
-        let entrances = [Input::Target, Input::Pillar, Input::Commit].into_iter().flat_map(Input::entrances);
+        let entrances =
+            [Input::Target, Input::Pillar, Input::Commit].into_iter().flat_map(Input::entrances);
         let listed = entrances.filter(|name| !name.starts_with("call ")).chain(OTHER_ROUTES);
         let listed: BTreeSet<String> = listed.map(|name| (*name).to_owned()).collect();
 

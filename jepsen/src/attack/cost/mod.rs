@@ -1,10 +1,12 @@
-//! Sends the most expensive inputs that a master accepts, and some that it must refuse, to masters with 640 MiB of memory.
+//! Sends the most expensive inputs that a master accepts, and some that it must refuse, to masters
+//! with 640 MiB of memory.
 //!
-//! Meanwhile another user runs jobs through every master. **It holds** if no process ends, all those jobs complete, every input gets
-//! the expected answer, and every entrance in [`entrances`] was used. The slowest job is a measurement and is only printed.
+//! Meanwhile another user runs jobs through every master. **It holds** if no process ends, all
+//! those jobs complete, every input gets the expected answer, and every entrance in [`entrances`]
+//! was used. The slowest job is a measurement and is only printed.
 //!
-//! To attack another kind of [`Input`], write a function that sends it and calls [`Attack::note`] for each answer. Call it in
-//! [`Attack::send_all`], and add the kind to [`ATTACKED`].
+//! To attack another kind of [`Input`], write a function that sends it and calls [`Attack::note`]
+//! for each answer. Call it in [`Attack::send_all`], and add the kind to [`ATTACKED`].
 
 mod commits;
 pub mod entrances;
@@ -38,7 +40,8 @@ pub enum Verdict {
     Accepted,
     /// It refused the input as invalid or too expensive.
     Refused,
-    /// The deadline of the request passed first. On a busy machine that can happen to any expensive input.
+    /// The deadline of the request passed first. On a busy machine that can happen to any expensive
+    /// input.
     Late,
     /// It gave any other answer.
     Failed,
@@ -89,9 +92,11 @@ pub struct Attack<'a> {
     attempts: Mutex<Vec<(Attempt, Verdict, String)>>,
 }
 
-/// Brings up three masters, sends these kinds of `inputs` to the first, and reports what came of it.
+/// Brings up three masters, sends these kinds of `inputs` to the first, and reports what came of
+/// it.
 pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
-    let commits = if inputs.contains(&Input::Commit) { Some(Commits::prepare().await?) } else { None };
+    let commits =
+        if inputs.contains(&Input::Commit) { Some(Commits::prepare().await?) } else { None };
     let sources = commits.as_ref().map(Commits::configuration).unwrap_or_default();
     let wish = Wish {
         masters: 3,
@@ -105,7 +110,9 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
     let testbed = Testbed::new(&world.cluster.fleet, ca);
     let rogues = enrolled(&mut world, &testbed, 1).await?;
     let speaker = Speaker::new(&testbed)?;
-    let login = Login::create(&world, &testbed, &speaker, &mut Dice::new(1, 1), "attacker --role admin").await?;
+    let login =
+        Login::create(&world, &testbed, &speaker, &mut Dice::new(1, 1), "attacker --role admin")
+            .await?;
     let attack = Attack {
         world: &world,
         testbed: &testbed,
@@ -155,10 +162,20 @@ impl Attack<'_> {
         self.attempts.lock().push((attempt, verdict, answer));
     }
 
-    /// Sends one request to the route of `attempt`, with `id` for `{id}` in its path, and records the verdict.
-    async fn request(&self, attempt: Attempt, id: &str, query: &str, body: &str) -> anyhow::Result<()> {
+    /// Sends one request to the route of `attempt`, with `id` for `{id}` in its path, and records
+    /// the verdict.
+    async fn request(
+        &self,
+        attempt: Attempt,
+        id: &str,
+        query: &str,
+        body: &str,
+    ) -> anyhow::Result<()> {
         let line = attempt.entrance.replace("{id}", id);
-        let head = format!("{line}?{query} HTTP/1.1\r\nContent-Type: application/json{}", self.login.headers);
+        let head = format!(
+            "{line}?{query} HTTP/1.1\r\nContent-Type: application/json{}",
+            self.login.headers
+        );
         let mut dice = Dice::new(1, self.requests.fetch_add(1, Ordering::Relaxed));
         let asked = self.speaker.ask(self.testbed.targets[0].api, &head, body, &mut dice).await;
         let (status, answer) = asked.with_context(|| format!("{line}: {}", attempt.what))?;
@@ -169,13 +186,21 @@ impl Attack<'_> {
             429 | 503 => Verdict::Late,
             _ => Verdict::Failed,
         };
-        self.note(attempt, verdict, answer.split_once("\r\n\r\n").map_or(answer.as_str(), |(_, body)| body));
+        self.note(
+            attempt,
+            verdict,
+            answer.split_once("\r\n\r\n").map_or(answer.as_str(), |(_, body)| body),
+        );
         Ok(())
     }
 
     /// Makes `call` as the rogue minion `number` and returns its answer.
     async fn ask_as(&self, number: usize, call: Call) -> anyhow::Result<Result<Answer, CallError>> {
-        self.rogues.call_as(number, self.testbed.targets[0], vec![call]).await?.pop().context("a call has an answer")
+        self.rogues
+            .call_as(number, self.testbed.targets[0], vec![call])
+            .await?
+            .pop()
+            .context("a call has an answer")
     }
 
     /// Records the verdict on a `call` that got `answer`.
@@ -203,22 +228,31 @@ impl Attack<'_> {
 impl Report {
     /// Returns what did not hold. It is empty if everything did.
     pub fn faults(&self) -> Vec<String> {
-        let mut faults: Vec<String> = self.dead.iter().map(|dead| format!("a process ended: {dead}")).collect();
+        let mut faults: Vec<String> =
+            self.dead.iter().map(|dead| format!("a process ended: {dead}")).collect();
         faults.extend(self.error.clone());
         if self.jobs.asked == 0 || self.jobs.completed < self.jobs.asked {
-            faults
-                .push(format!("{} of {} jobs completed: {:?}", self.jobs.completed, self.jobs.asked, self.jobs.faults));
+            faults.push(format!(
+                "{} of {} jobs completed: {:?}",
+                self.jobs.completed, self.jobs.asked, self.jobs.faults
+            ));
         }
 
         for (Attempt { entrance, what, expected, .. }, verdict, answer) in &self.attempts {
             if verdict != expected && *verdict != Verdict::Late {
-                faults.push(format!("{entrance}: {what} was {verdict:?}, not {expected:?}: {answer}"));
+                faults.push(format!(
+                    "{entrance}: {what} was {verdict:?}, not {expected:?}: {answer}"
+                ));
             }
         }
 
         for input in self.inputs {
             for entrance in input.entrances() {
-                if !self.attempts.iter().any(|(attempt, ..)| attempt.input == *input && attempt.entrance == *entrance) {
+                if !self
+                    .attempts
+                    .iter()
+                    .any(|(attempt, ..)| attempt.input == *input && attempt.entrance == *entrance)
+                {
                     faults.push(format!("{entrance} was sent no {input:?}"));
                 }
             }
@@ -229,7 +263,9 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = |wanted: Verdict| self.attempts.iter().filter(|(_, verdict, _)| *verdict == wanted).count();
+        let count = |wanted: Verdict| {
+            self.attempts.iter().filter(|(_, verdict, _)| *verdict == wanted).count()
+        };
         writeln!(
             f,
             "{} expensive inputs: {} accepted, {} refused, {} passed their deadline",
@@ -239,10 +275,18 @@ impl fmt::Display for Report {
             count(Verdict::Late),
         )?;
         for (number, peak_kib) in (1..).zip(&self.peaks_kib) {
-            writeln!(f, "master {number}: at most {} of {} MiB", peak_kib >> 10, MASTER_DATA_BYTES_MAX >> 20)?;
+            writeln!(
+                f,
+                "master {number}: at most {} of {} MiB",
+                peak_kib >> 10,
+                MASTER_DATA_BYTES_MAX >> 20
+            )?;
         }
         let fleet::Jobs { asked, completed, slowest_ms, .. } = &self.jobs;
-        writeln!(f, "another user: {completed} of {asked} jobs answered, the slowest after {slowest_ms} ms")?;
+        writeln!(
+            f,
+            "another user: {completed} of {asked} jobs answered, the slowest after {slowest_ms} ms"
+        )?;
 
         match self.faults().as_slice() {
             [] => write!(f, "everything held"),

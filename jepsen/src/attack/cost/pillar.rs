@@ -15,11 +15,12 @@ use saltern_wire::{Map, Value};
 
 const WHAT: &str = "the largest pillar";
 
-/// The pillar has two files of this many rows, each with 100 values of 40 bytes. That is close to both of its limits: its length, and
-/// the memory that its values take.
+/// The pillar has two files of this many rows, each with 100 values of 40 bytes. That is close to
+/// both of its limits: its length, and the memory that its values take.
 const ROWS: usize = 1_800;
 
-/// How often a minion asks again for a pillar that is still being rendered. Each time it waits three seconds.
+/// How often a minion asks again for a pillar that is still being rendered. Each time it waits
+/// three seconds.
 const ASKS_MAX: usize = 150;
 
 /// Gives the rogue minions the largest pillar, and asks for it as each of them and as an operator.
@@ -27,7 +28,12 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
     push_tree(attack)?;
     try_join_all((0..ACCEPTED).map(|number| ask_as_minion(attack, number))).await?;
 
-    let attempt = |entrance| Attempt { input: Input::Pillar, entrance, what: WHAT.into(), expected: Verdict::Accepted };
+    let attempt = |entrance| Attempt {
+        input: Input::Pillar,
+        entrance,
+        what: WHAT.into(),
+        expected: Verdict::Accepted,
+    };
     let job = jobs::job(TargetKind::Compound, "minion-1 or I@first:row:none", "test.ping", &[]);
     attack.request(attempt("POST /v1/jobs"), "", "", &serde_json::to_string(&job)?).await?;
     attack.request(attempt("GET /v1/minions/{id}/pillar"), "rogue-0", "", "").await?;
@@ -48,7 +54,8 @@ fn push_tree(attack: &Attack<'_>) -> anyhow::Result<()> {
         )?;
     }
 
-    let pushed = attack.world.saltern(&[0], &["files", "push", &dir.to_string_lossy(), "--pillar"])?;
+    let pushed =
+        attack.world.saltern(&[0], &["files", "push", &dir.to_string_lossy(), "--pillar"])?;
     ensure!(pushed.status.success(), "{}", said(&pushed));
     Ok(())
 }
@@ -61,11 +68,17 @@ async fn ask_as_minion(attack: &Attack<'_>, number: usize) -> anyhow::Result<()>
     let call = Call::Pillar(PillarRequest::default());
     for _ in 0..ASKS_MAX {
         let answer = attack.ask_as(number, call.clone()).await?;
-        if answer == Ok(Answer::Pillar(PillarPart::PENDING)) || matches!(answer, Err(CallError::Busy { .. })) {
+        if answer == Ok(Answer::Pillar(PillarPart::PENDING))
+            || matches!(answer, Err(CallError::Busy { .. }))
+        {
             continue;
         }
         if let Ok(Answer::Pillar(part)) = &answer {
-            ensure!(part.len > PILLAR_BYTES_MAX as u64 * 8 / 10, "the pillar has only {} bytes", part.len);
+            ensure!(
+                part.len > PILLAR_BYTES_MAX as u64 * 8 / 10,
+                "the pillar has only {} bytes",
+                part.len
+            );
         }
         return attack.note_call(Input::Pillar, &call, WHAT, Verdict::Accepted, &answer);
     }

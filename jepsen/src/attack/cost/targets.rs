@@ -1,6 +1,7 @@
 //! The most expensive targets, globs and patterns of tokens, through every entrance that takes one.
 //!
-//! The largest accepted inputs are searched for with the master's own budget, so they follow any change of the limits.
+//! The largest accepted inputs are searched for with the master's own budget, so they follow any
+//! change of the limits.
 
 use super::Verdict::{self, Accepted, Refused};
 use super::entrances::Input;
@@ -21,10 +22,12 @@ use std::sync::atomic::Ordering;
 /// One term of a compound target whose regular expression takes much memory once it is compiled.
 const LARGE_WORD: &str = r"E@(?u)\w{19}";
 
-/// Wildcards in the glob that is slow on the grain `x`. It takes one step for each of them and each byte of the grain.
+/// Wildcards in the glob that is slow on the grain `x`. It takes one step for each of them and each
+/// byte of the grain.
 const WILDCARDS: usize = 1000;
 
-/// Requests that are sent at the same time. Without a limit on the work in progress, they would fill a master's memory.
+/// Requests that are sent at the same time. Without a limit on the work in progress, they would
+/// fill a master's memory.
 const FLOOD: usize = 40;
 
 /// The longest target that fits into the head of a request once it is escaped, in bytes.
@@ -46,13 +49,18 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
         ("the largest target", largest.clone(), Accepted),
         ("the longest target", repeated("E@a?", TARGET_BYTES_MAX / 8 - 2), Accepted),
         ("600 large regular expressions", repeated(LARGE_WORD, 600), Refused),
-        ("100 regular expressions with many colons", repeated(r"J@a:::::::::::::::\w{19}", 100), Refused),
+        (
+            "100 regular expressions with many colons",
+            repeated(r"J@a:::::::::::::::\w{19}", 100),
+            Refused,
+        ),
     ] {
         send_target(attack, what, &target, expected).await?;
     }
 
     let query = format!("kind=compound&function=f&target={}", escaped(&largest.expression));
-    let flood = (0..FLOOD).map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query));
+    let flood = (0..FLOOD)
+        .map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query));
     // A master may drop some connections of a flood. If it has ended, the report says so.
     let answered = join_all(flood).await.iter().filter(|sent| sent.is_ok()).count();
     ensure!(answered > FLOOD / 2, "only {answered} of {FLOOD} requests of the flood were answered");
@@ -63,14 +71,21 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
 }
 
 /// Sends `target` through the entrances that take a target of any kind.
-async fn send_target(attack: &Attack<'_>, what: &str, target: &Target, expected: Verdict) -> anyhow::Result<()> {
-    call(attack, what, expected, Call::MineGet { target: target.clone(), function: "f".into() }).await?;
+async fn send_target(
+    attack: &Attack<'_>,
+    what: &str,
+    target: &Target,
+    expected: Verdict,
+) -> anyhow::Result<()> {
+    call(attack, what, expected, Call::MineGet { target: target.clone(), function: "f".into() })
+        .await?;
 
     let job = jobs::job(target.kind, &target.expression, "test.ping", &[]);
     post(attack, "POST /v1/jobs", what, expected, &serde_json::to_string(&job)?).await?;
 
     let query = format!("kind=compound&function=test.ping&target={}", escaped(&target.expression));
-    let request = RequestId::from_bytes(u128::from(attack.requests.load(Ordering::Relaxed)).to_be_bytes());
+    let request =
+        RequestId::from_bytes(u128::from(attack.requests.load(Ordering::Relaxed)).to_be_bytes());
     let form = format!("form_key={}&request={request}&{query}", attack.login.form_key);
     post(attack, "POST /ui/run", what, expected, &form).await?;
 
@@ -81,25 +96,37 @@ async fn send_target(attack: &Attack<'_>, what: &str, target: &Target, expected:
     Ok(())
 }
 
-/// Stores expensive targets as `allow_tgt`, and has a reader compile and match those that were accepted.
+/// Stores expensive targets as `allow_tgt`, and has a reader compile and match those that were
+/// accepted.
 async fn send_stored(attack: &Attack<'_>, slow_word: &str) -> anyhow::Result<()> {
     let largest = largest(LARGE_WORD, |target| target.stored_matcher(&mut Budget::full()).is_ok());
     let cases = [
         ("the largest allow_tgt", largest, Accepted, Accepted),
         ("an allow_tgt that is slow for its reader", repeated(slow_word, 2), Accepted, Refused),
-        ("an allow_tgt of 400 large regular expressions", repeated(LARGE_WORD, 400), Refused, Accepted),
+        (
+            "an allow_tgt of 400 large regular expressions",
+            repeated(LARGE_WORD, 400),
+            Refused,
+            Accepted,
+        ),
     ];
     for (counter, (what, readers, when_stored, when_read)) in (1..).zip(cases) {
         let function = format!("stored-{counter}");
         let value = Some(restrict(Value::Null, &readers));
-        let report = MineReport { function: function.clone(), value, stamp: MineStamp { incarnation: 1, counter } };
+        let report = MineReport {
+            function: function.clone(),
+            value,
+            stamp: MineStamp { incarnation: 1, counter },
+        };
         call(attack, what, when_stored, Call::MineReport(vec![report])).await?;
-        call(attack, what, when_read, Call::MineGet { target: Target::glob("*"), function }).await?;
+        call(attack, what, when_read, Call::MineGet { target: Target::glob("*"), function })
+            .await?;
     }
     Ok(())
 }
 
-/// Sends a slow glob that matches nothing, and one that is too long, through the entrances that take a single glob.
+/// Sends a slow glob that matches nothing, and one that is too long, through the entrances that
+/// take a single glob.
 async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
     let too_long = "?".repeat(TARGET_GLOB_BYTES_MAX + 1);
     for (what, glob, expected) in
@@ -113,13 +140,16 @@ async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
             ("GET /ui/keys", "id"),
             ("GET /ui/mine", "function=f&target"),
         ] {
-            get(attack, entrance, what, expected, &format!("{parameter}={}", escaped(glob))).await?;
+            get(attack, entrance, what, expected, &format!("{parameter}={}", escaped(glob)))
+                .await?;
         }
         for entrance in ["POST /v1/keys/accept", "POST /v1/keys/reject", "POST /v1/keys/delete"] {
-            post(attack, entrance, what, expected, &json!({"select": {"glob": glob}}).to_string()).await?;
+            post(attack, entrance, what, expected, &json!({"select": {"glob": glob}}).to_string())
+                .await?;
         }
 
-        let enrolment = json!({"keys": [Identity::from_seed([7; 32]).public_key()], "minions": glob});
+        let enrolment =
+            json!({"keys": [Identity::from_seed([7; 32]).public_key()], "minions": glob});
         post(attack, "POST /v1/enrolments", what, expected, &enrolment.to_string()).await?;
     }
 
@@ -130,11 +160,13 @@ async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
 /// Sends the patterns that are stored with tokens and secrets.
 async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
     let globs = |count: usize| vec!["*?????????#*".to_owned(); count];
-    let is_accepted = |count: &usize| Grant { targets: globs(*count), ..Grant::viewer() }.check().is_ok();
+    let is_accepted =
+        |count: &usize| Grant { targets: globs(*count), ..Grant::viewer() }.check().is_ok();
     let most = (1..=PATTERNS_MAX).take_while(is_accepted).count();
-    for (what, count, expected) in [("the slowest globs", most, Accepted), ("one glob more", most + 1, Refused)] {
-        let token =
-            json!({"name": format!("globs-{count}"), "role": "viewer", "targets": globs(count), "ttl_ms": 60_000});
+    for (what, count, expected) in
+        [("the slowest globs", most, Accepted), ("one glob more", most + 1, Refused)]
+    {
+        let token = json!({"name": format!("globs-{count}"), "role": "viewer", "targets": globs(count), "ttl_ms": 60_000});
         post(attack, "POST /v1/tokens", what, expected, &token.to_string()).await?;
 
         let secret = json!({"name": "globs", "value": "a secret value", "readers": {"minions": globs(count)}});
@@ -146,7 +178,11 @@ async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
         args: vec![r"\w{15}".into(); count],
         kwargs: Default::default(),
     };
-    let grant = |count| Grant { targets: vec!["*".into()], calls: vec![call(count)], ..Grant::of(Role::Operator) };
+    let grant = |count| Grant {
+        targets: vec!["*".into()],
+        calls: vec![call(count)],
+        ..Grant::of(Role::Operator)
+    };
     let most = (1..=PATTERNS_MAX).take_while(|count| grant(*count).check().is_ok()).count();
     ensure!(most > 0, "no large pattern of an argument is accepted");
     for (what, calls, expected) in [
@@ -162,7 +198,10 @@ async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
 
 /// Returns `count` copies of `word` joined by `or`, and one minion that exists.
 fn repeated(word: &str, count: usize) -> Target {
-    Target { kind: TargetKind::Compound, expression: format!("{word} or ").repeat(count) + "minion-1" }
+    Target {
+        kind: TargetKind::Compound,
+        expression: format!("{word} or ").repeat(count) + "minion-1",
+    }
 }
 
 /// Returns the target with the most copies of `word` that `is_accepted` allows.
@@ -183,7 +222,14 @@ async fn get(
     expected: Verdict,
     query: &str,
 ) -> anyhow::Result<()> {
-    attack.request(Attempt { input: Input::Target, entrance, what: what.into(), expected }, "", query, "").await
+    attack
+        .request(
+            Attempt { input: Input::Target, entrance, what: what.into(), expected },
+            "",
+            query,
+            "",
+        )
+        .await
 }
 
 async fn post(
@@ -193,10 +239,22 @@ async fn post(
     expected: Verdict,
     body: &str,
 ) -> anyhow::Result<()> {
-    attack.request(Attempt { input: Input::Target, entrance, what: what.into(), expected }, "", "", body).await
+    attack
+        .request(
+            Attempt { input: Input::Target, entrance, what: what.into(), expected },
+            "",
+            "",
+            body,
+        )
+        .await
 }
 
-async fn call(attack: &Attack<'_>, what: &str, expected: Verdict, call: Call) -> anyhow::Result<()> {
+async fn call(
+    attack: &Attack<'_>,
+    what: &str,
+    expected: Verdict,
+    call: Call,
+) -> anyhow::Result<()> {
     let answer = attack.ask_as(0, call.clone()).await?;
     attack.note_call(Input::Target, &call, what, expected, &answer)
 }

@@ -6,8 +6,9 @@
 //!                                                           mount_again: unmount, mount; ext4 replays its journal
 //! ```
 //!
-//! **Invariants.** Nothing is mounted outside of a namespace of its own ([`super::inside`]), so nothing stays behind, however
-//! the run ends. **It refuses** to go on when a file system is not remounted: a power failure that was not seen did not happen.
+//! **Invariants.** Nothing is mounted outside of a namespace of its own ([`super::inside`]), so
+//! nothing stays behind, however the run ends. **It refuses** to go on when a file system is not
+//! remounted: a power failure that was not seen did not happen.
 
 mod shutdown;
 
@@ -22,7 +23,8 @@ use std::time::Duration;
 /// Size of one disk, in bytes. Its file is sparse.
 const DISK_BYTES: u64 = 512 * 1024 * 1024;
 
-/// How often an unmount is tried: the kernel takes a moment to close the files of a process that was killed.
+/// How often an unmount is tried: the kernel takes a moment to close the files of a process that
+/// was killed.
 const UNMOUNT_TRIES: u32 = 200;
 
 /// Pause between two tries.
@@ -32,7 +34,10 @@ const UNMOUNT_PAUSE: Duration = Duration::from_millis(10);
 #[derive(Debug, thiserror::Error)]
 pub enum PowerError {
     /// The machine does not allow it.
-    #[error("power loss cannot be made here: {0}; it takes root, `unshare`, `mkfs.ext4` and loop devices")]
+    #[error(
+        "power loss cannot be made here: {0}; \
+         it takes root, `unshare`, `mkfs.ext4` and loop devices"
+    )]
     Absent(String),
     /// A disk that worked does not any more.
     #[error("{what} of {disk}: {cause}")]
@@ -76,7 +81,11 @@ impl Disks {
     }
 
     fn of(&self, member: Member, what: &'static str) -> Result<&Disk, PowerError> {
-        let missing = || PowerError::Disk { what, disk: member.to_string(), cause: "it has none of its own".into() };
+        let missing = || PowerError::Disk {
+            what,
+            disk: member.to_string(),
+            cause: "it has none of its own".into(),
+        };
         self.0.get(&member).ok_or_else(missing)
     }
 
@@ -85,7 +94,11 @@ impl Disks {
         let what = "cutting the power";
         let disk = self.of(member, what)?;
         let cut = File::open(&disk.at).and_then(|dir| shutdown::shut_down(&dir));
-        cut.map_err(|error| PowerError::Disk { what, disk: member.to_string(), cause: error.to_string() })
+        cut.map_err(|error| PowerError::Disk {
+            what,
+            disk: member.to_string(),
+            cause: error.to_string(),
+        })
     }
 
     /// The power is back: the file system is mounted anew. Its processes must have ended.
@@ -100,7 +113,11 @@ impl Disks {
 
 impl Disk {
     fn format(&self) -> Result<(), String> {
-        run("mkfs.ext4", &["-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,nodiscard"], &[&self.image])
+        run(
+            "mkfs.ext4",
+            &["-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,nodiscard"],
+            &[&self.image],
+        )
     }
 
     fn mount(&self) -> Result<(), String> {
@@ -121,7 +138,8 @@ impl Disk {
 }
 
 impl Drop for Disks {
-    /// The namespace ends with the process, and its mounts with it; this only frees the disks' space earlier.
+    /// The namespace ends with the process, and its mounts with it; this only frees the disks'
+    /// space earlier.
     fn drop(&mut self) {
         for disk in self.0.values() {
             let _ = run("umount", &["-l"], &[&disk.at]);

@@ -1,8 +1,8 @@
 //! What broke other systems: faults of several kinds at one time, in the order in which they hurt.
 //!
-//! - NATS JetStream 2.12 (Jepsen, 2025): the power of one fails while another is cut off and a third stands still. Here: one follower
-//!   is cut off, one is paused, the leader loses its power or is killed; then the paused one, who knows least, wakes up among those
-//!   that vote.
+//! - NATS JetStream 2.12 (Jepsen, 2025): the power of one fails while another is cut off and a
+//!   third stands still. Here: one follower is cut off, one is paused, the leader loses its power
+//!   or is killed; then the paused one, who knows least, wakes up among those that vote.
 //! - etcd (Jepsen, 3.4 and its robustness tests): the members change while the leader is killed.
 
 use super::member::{id_of, join_anew, remove};
@@ -44,8 +44,10 @@ impl Nemesis for Nats {
         let paused = drawn[1];
         let cut = drawn[2];
         self.dropped_before = testbed.net.dropped()?;
-        let rest: Vec<usize> =
-            (0..testbed.masters()).filter(|number| *number != cut).chain(testbed.net.others()).collect();
+        let rest: Vec<usize> = (0..testbed.masters())
+            .filter(|number| *number != cut)
+            .chain(testbed.net.others())
+            .collect();
         // The pause first: what is written from here on is not known to the one who sleeps.
         self.asleep = testbed.freeze(paused).await?;
         self.paused = Some(paused);
@@ -131,7 +133,9 @@ impl Nemesis for Etcd {
         testbed.cluster.wait_for_serving(gone, UP_TIMEOUT).await?;
         let after = id_of(testbed, gone).await?;
         let all = removed.filter(|_| killed && after != before);
-        self.seen = all.map(|removed| format!("{removed}; it is {after} and was {before}; the leader's process ended"));
+        self.seen = all.map(|removed| {
+            format!("{removed}; it is {after} and was {before}; the leader's process ended")
+        });
         Ok(Made::new(words, names))
     }
 

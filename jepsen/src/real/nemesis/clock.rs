@@ -1,5 +1,5 @@
-//! Wall clocks that step and run at another rate, by libfaketime: the monotonic clock is left alone, as it is when NTP or an
-//! operator sets a clock.
+//! Wall clocks that step and run at another rate, by libfaketime: the monotonic clock is left
+//! alone, as it is when NTP or an operator sets a clock.
 //!
 //! What shows it is what the master itself writes: the time at the head of the lines of its log.
 
@@ -40,7 +40,9 @@ const TURNS: [(&str, &str); 5] = [
 
 fn library() -> Result<&'static str, Absent> {
     let found = LIBRARIES.into_iter().find(|path| Path::new(path).exists());
-    found.ok_or_else(|| Absent("clock: libfaketime is not installed (`ops/setup --lab` installs it)".into()))
+    found.ok_or_else(|| {
+        Absent("clock: libfaketime is not installed (`ops/setup --lab` installs it)".into())
+    })
 }
 
 /// What a process needs in its environment for its clock to be turned; `dir` is its own.
@@ -119,7 +121,11 @@ impl Nemesis for Clock {
         }
         let process = testbed.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
         let said = process.said();
-        let Some(told) = said.lines().rev().filter(|line| line.contains("changed a setting")).find_map(seconds_of)
+        let Some(told) = said
+            .lines()
+            .rev()
+            .filter(|line| line.contains("changed a setting"))
+            .find_map(seconds_of)
         else {
             return Ok(None);
         };
@@ -137,7 +143,8 @@ impl Nemesis for Clock {
     }
 }
 
-/// The time at the head of a line, in seconds since 1970: `2026-11-24T10:20:30.5Z …`, with or without colours.
+/// The time at the head of a line, in seconds since 1970: `2026-11-24T10:20:30.5Z …`, with or
+/// without colours.
 fn seconds_of(line: &str) -> Option<i64> {
     let at = line.find("20")?;
     let number = |from: usize, to: usize| line.get(at + from..at + to)?.parse::<i64>().ok();
@@ -164,14 +171,19 @@ mod tests {
     fn a_line_of_a_log_tells_its_time() {
         assert_eq!(seconds_of("1970-01-01T00:00:00Z  INFO"), None, "logs are of this century");
         assert_eq!(seconds_of("2000-03-01T00:00:01.5Z  INFO x"), Some(951_868_801));
-        assert_eq!(seconds_of("\u{1b}[2m2026-11-23T14:44:07.1Z\u{1b}[0m INFO"), Some(1_795_445_047));
+        assert_eq!(
+            seconds_of("\u{1b}[2m2026-11-23T14:44:07.1Z\u{1b}[0m INFO"),
+            Some(1_795_445_047)
+        );
         assert_eq!(seconds_of("no time"), None);
     }
 
     #[test]
     fn only_what_turns_clocks_is_forgotten() {
-        let mut environment =
-            Environment::from([("LD_PRELOAD".into(), "x".into()), ("SALTERN_FAULTS".into(), "y".into())]);
+        let mut environment = Environment::from([
+            ("LD_PRELOAD".into(), "x".into()),
+            ("SALTERN_FAULTS".into(), "y".into()),
+        ]);
         environment.insert("DONT_FAKE_MONOTONIC".into(), "1".into());
         forget(&mut environment);
         assert_eq!(environment.keys().collect::<Vec<_>>(), ["SALTERN_FAULTS"]);

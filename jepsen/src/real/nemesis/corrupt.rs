@@ -1,8 +1,10 @@
-//! Bit flips and truncation while a master is down: of its log, its tables, a snapshot, a MANIFEST and the durable mark.
+//! Bit flips and truncation while a master is down: of its log, its tables, a snapshot, a MANIFEST
+//! and the durable mark.
 //!
-//! What shows the fault is `saltern-master check`, which must find it; then the master must refuse to run, and comes back by
-//! `saltern-master rejoin` under a fresh id. A master that runs on a log or a mark that `check` calls corrupt is a
-//! finding (P9); one that served anything else that is not what was written would be caught by the checkers of everything else.
+//! What shows the fault is `saltern-master check`, which must find it; then the master must refuse
+//! to run, and comes back by `saltern-master rejoin` under a fresh id. A master that runs on a log
+//! or a mark that `check` calls corrupt is a finding (P9); one that served anything else that is
+//! not what was written would be caught by the checkers of everything else.
 
 use super::{Made, Nemesis};
 use crate::real::said;
@@ -136,12 +138,15 @@ impl Nemesis for Corrupt {
         let data = testbed.cluster.fleet.masters[number].data();
         let mut done = Vec::new();
         let mut checked = Checked::default();
-        // A snapshot may not have been made yet, a table not have been written out; and what was hit may be never read, like
-        // a byte behind the last record of a file. Then something else is harmed as well, until there is something to find.
+        // A snapshot may not have been made yet, a table not have been written out; and what was
+        // hit may be never read, like a byte behind the last record of a file. Then something else
+        // is harmed as well, until there is something to find.
         for _ in 0..self.harms.len() {
             let harm = self.harms[self.next % self.harms.len()];
             self.next += 1;
-            let Some(words) = harm.apply(&data, &mut testbed.rng).with_context(|| format!("{harm:?}"))? else {
+            let Some(words) =
+                harm.apply(&data, &mut testbed.rng).with_context(|| format!("{harm:?}"))?
+            else {
                 continue;
             };
             done.push(words);
@@ -158,14 +163,16 @@ impl Nemesis for Corrupt {
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        let checked = self.struck.as_ref().map(|(_, _, checked)| checked).filter(|checked| checked.found);
+        let checked =
+            self.struck.as_ref().map(|(_, _, checked)| checked).filter(|checked| checked.found);
         Ok(checked.map(|checked| format!("check: {}", checked.said.trim())))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some((number, done, checked)) = self.struck.take() else { return Ok(()) };
         if !checked.found {
-            // It may be that nothing reads that byte. Then it serves, and the checkers look at what.
+            // It may be that nothing reads that byte. Then it serves, and the checkers look at
+            // what.
             return testbed.start(number);
         }
         testbed.start(number)?;
@@ -178,8 +185,9 @@ impl Nemesis for Corrupt {
 pub(super) struct Checked {
     /// Whether something is not what was written.
     pub(super) found: bool,
-    /// Whether that is in the log or the durable mark. A master reads both from end to end before it does anything else, so it cannot
-    /// miss what `check` finds there; tables and snapshots are read when they are needed.
+    /// Whether that is in the log or the durable mark. A master reads both from end to end before
+    /// it does anything else, so it cannot miss what `check` finds there; tables and snapshots are
+    /// read when they are needed.
     pub(super) at_once: bool,
     /// The first complaint.
     pub(super) said: String,
@@ -187,10 +195,17 @@ pub(super) struct Checked {
 
 impl Checked {
     fn of(found: bool, printed: &str) -> Self {
-        let complaints =
-            || printed.lines().filter(|line| line.starts_with("corrupt") || line.starts_with("unreadable"));
-        let what = |line: &str| line.split_once(' ').map(|(_, rest)| rest.trim_start().to_owned()).unwrap_or_default();
-        let read = |line: &str| ["the log ", "the durable mark "].iter().any(|item| what(line).starts_with(item));
+        let complaints = || {
+            printed
+                .lines()
+                .filter(|line| line.starts_with("corrupt") || line.starts_with("unreadable"))
+        };
+        let what = |line: &str| {
+            line.split_once(' ').map(|(_, rest)| rest.trim_start().to_owned()).unwrap_or_default()
+        };
+        let read = |line: &str| {
+            ["the log ", "the durable mark "].iter().any(|item| what(line).starts_with(item))
+        };
         let said = complaints().next().unwrap_or(printed).to_owned();
         Self { found, at_once: found && complaints().any(read), said }
     }
@@ -205,23 +220,35 @@ pub(super) fn check(testbed: &Testbed, number: usize) -> anyhow::Result<Checked>
     Ok(Checked::of(found, &printed))
 }
 
-/// A master that was started on data that is not what was written has to refuse, and comes back under a fresh id. One
-/// that answers all the same, though it has read what is wrong, breaks a promise.
-pub(super) async fn rejoin(testbed: &mut Testbed, number: usize, checked: &Checked, done: &str) -> anyhow::Result<()> {
+/// A master that was started on data that is not what was written has to refuse, and comes back
+/// under a fresh id. One that answers all the same, though it has read what is wrong, breaks a
+/// promise.
+pub(super) async fn rejoin(
+    testbed: &mut Testbed,
+    number: usize,
+    checked: &Checked,
+    done: &str,
+) -> anyhow::Result<()> {
     let name = testbed.name(number);
     let begun = testbed.site.now();
-    let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
+    let process =
+        testbed.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
     let ending = process.wait(REFUSE_WITHIN).await;
     if let Some(ending) = &ending {
-        ensure!(ending.status.code() == Some(EXIT_DATA), "{name} ended with {:?}: {:?}", ending.status, ending.said);
+        ensure!(
+            ending.status.code() == Some(EXIT_DATA),
+            "{name} ended with {:?}: {:?}",
+            ending.status,
+            ending.said
+        );
     } else {
         if checked.at_once && testbed.status(number).await.is_some() {
             let cause = format!("{done}; check: {}", checked.said.trim());
             let op = Op::RanCorrupt { master: name.clone(), cause };
             testbed.site.record("nemesis", op, Outcome::Done(0), begun);
         }
-        // What is wrong may be in a file that it has not read yet: a snapshot that it does not need. It stops when it does; now it is
-        // made new all the same.
+        // What is wrong may be in a file that it has not read yet: a snapshot that it does not
+        // need. It stops when it does; now it is made new all the same.
         testbed.kill(number);
     }
     testbed.cluster.fleet.masters[number].process = None;
@@ -289,7 +316,9 @@ mod tests {
     fn a_master_cannot_miss_what_is_wrong_with_its_log_or_its_mark() {
         let printed = |state: &str, what: &str| {
             format!(
-                "sound    the quarantine  none\n{state}  {what}  entry 7\n\n/data is NOT sound: bring this master back"
+                "sound    the quarantine  none\n\
+                 {state}  {what}  entry 7\n\n\
+                 /data is NOT sound: bring this master back"
             )
         };
         for (state, what, wanted) in [
@@ -300,7 +329,10 @@ mod tests {
             ("corrupt", "the snapshot 12-7", false),
         ] {
             let checked = Checked::of(true, &printed(state, what));
-            assert_eq!((checked.at_once, checked.said), (wanted, format!("{state}  {what}  entry 7")));
+            assert_eq!(
+                (checked.at_once, checked.said),
+                (wanted, format!("{state}  {what}  entry 7"))
+            );
         }
         assert!(!Checked::of(false, &printed("sound", "the log")).at_once, "nothing was found");
     }
@@ -312,12 +344,17 @@ mod tests {
         fs::create_dir_all(&log).expect("made");
         fs::write(log.join("000003.log"), [7; 1_000]).expect("written");
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let done = Harm::LogBit.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
+        let done =
+            Harm::LogBit.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
         assert!(done.contains("000003.log"), "{done}");
         let bytes = fs::read(log.join("000003.log")).expect("read");
         assert_eq!((bytes.len(), bytes.iter().filter(|byte| **byte != 7).count()), (1_000, 1));
         Harm::LogEnd.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
         assert!(fs::metadata(log.join("000003.log")).expect("there").len() < 1_000);
-        assert_eq!(Harm::Snapshot.apply(dir.path(), &mut rng).expect("done"), None, "there is no snapshot");
+        assert_eq!(
+            Harm::Snapshot.apply(dir.path(), &mut rng).expect("done"),
+            None,
+            "there is no snapshot"
+        );
     }
 }

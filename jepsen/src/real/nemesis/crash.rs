@@ -1,9 +1,12 @@
-//! Crashes at the fault points of the code ([`saltern_wire::testing::fault`]): one nemesis for each point.
+//! Crashes at the fault points of the code ([`saltern_wire::testing::fault`]): one nemesis for each
+//! point.
 //!
-//! A process aborts, panics, gets an error or stalls at its point. Now and then it is killed once more while it recovers.
+//! A process aborts, panics, gets an error or stalls at its point. Now and then it is killed once
+//! more while it recovers.
 //!
-//! **Invariants.** A fault counts only when the log of its process has the point's line. A fault that was not seen never stays
-//! armed: its process is killed. A process that survives an abort or a panic is a finding.
+//! **Invariants.** A fault counts only when the log of its process has the point's line. A fault
+//! that was not seen never stays armed: its process is killed. A process that survives an abort or
+//! a panic is a finding.
 
 use super::{Made, Nemesis};
 use crate::real::faults::{self, Control};
@@ -37,7 +40,8 @@ const POLL: Duration = Duration::from_millis(20);
 enum Trigger {
     /// The point is armed in the running process.
     Running,
-    /// The process is restarted with the fault in its environment, so that code of the start is hit as well.
+    /// The process is restarted with the fault in its environment, so that code of the start is hit
+    /// as well.
     AtStart,
     /// The point is armed in a follower; then the leader is killed, so that the follower votes.
     AtElection,
@@ -54,9 +58,12 @@ pub struct Crash {
 }
 
 impl Crash {
-    /// One nemesis for each fault point. A master that has missed `purged_after` entries needs a snapshot.
+    /// One nemesis for each fault point. A master that has missed `purged_after` entries needs a
+    /// snapshot.
     pub fn everywhere(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
-        POINTS.iter().map(move |point| Box::new(Self { point, purged_after, hit: None }) as Box<dyn Nemesis>)
+        POINTS
+            .iter()
+            .map(move |point| Box::new(Self { point, purged_after, hit: None }) as Box<dyn Nemesis>)
     }
 
     fn draw_action(&self, testbed: &mut Testbed) -> String {
@@ -68,7 +75,8 @@ impl Crash {
         }
     }
 
-    /// The trigger, and at which hit after arming the fault happens: one that a busy process reaches within about a second.
+    /// The trigger, and at which hit after arming the fault happens: one that a busy process
+    /// reaches within about a second.
     fn draw_trigger(&self, testbed: &mut Testbed) -> (Trigger, usize) {
         let Point { name, program, .. } = *self.point;
         let at_start = testbed.rng.random_bool(0.25);
@@ -76,7 +84,9 @@ impl Crash {
             (_, "vote") => (Trigger::AtElection, 1),
             _ if name.starts_with("snapshot.install") => (Trigger::Behind, 1),
             (_, "snapshot") => (Trigger::Running, 1),
-            (_, "log" | "mark" | "apply") | (Program::Minion, _) if at_start => (Trigger::AtStart, 1),
+            (_, "log" | "mark" | "apply") | (Program::Minion, _) if at_start => {
+                (Trigger::AtStart, 1)
+            }
             (_, "log" | "apply") => (Trigger::Running, testbed.pick(1..41)),
             _ => (Trigger::Running, testbed.pick(1..4)),
         }
@@ -94,14 +104,16 @@ impl Crash {
             let hits = control(testbed, *member).hits().unwrap_or_default();
             hits.get(self.point.name).is_some_and(|hits| *hits > 0)
         };
-        let passing: Vec<Member> = (0..testbed.masters()).map(Member::Master).filter(passes).collect();
+        let passing: Vec<Member> =
+            (0..testbed.masters()).map(Member::Master).filter(passes).collect();
         match passing.len() {
             0 => Member::Master(testbed.pick(0..testbed.masters())),
             count => passing[testbed.pick(0..count)],
         }
     }
 
-    /// One try. Gives the process in which the fault happened; adds every process that it touched to `victims`.
+    /// One try. Gives the process in which the fault happened; adds every process that it touched
+    /// to `victims`.
     async fn attempt(
         &self,
         testbed: &mut Testbed,
@@ -136,7 +148,8 @@ impl Crash {
         let end = testbed.site.now() + REACHED_WITHIN;
         loop {
             // In this order: once a process has ended, its log is whole.
-            let ended = testbed.process(victim).as_mut().is_none_or(|process| process.ending().is_some());
+            let ended =
+                testbed.process(victim).as_mut().is_none_or(|process| process.ending().is_some());
             if self.lines(testbed, victim) > before {
                 return Ok(Some(victim));
             }
@@ -154,7 +167,10 @@ impl Crash {
 
     /// How often the point has fired in the present life of `member`.
     fn lines(&self, testbed: &mut Testbed, member: Member) -> usize {
-        faults::seen(&testbed.process(member).as_ref().map(Process::said).unwrap_or_default(), self.point.name)
+        faults::seen(
+            &testbed.process(member).as_ref().map(Process::said).unwrap_or_default(),
+            self.point.name,
+        )
     }
 
     /// Waits until the masters that run have purged what a master that is down lacks.
@@ -170,7 +186,8 @@ impl Crash {
         }
     }
 
-    /// Sees the victim end. One that may go on is killed after a while, so that a late end is not taken for a fault of its own.
+    /// Sees the victim end. One that may go on is killed after a while, so that a late end is not
+    /// taken for a fault of its own.
     async fn await_end(&self, testbed: &mut Testbed, victim: Member, action: &str) {
         let deadly = matches!(action, "abort" | "panic");
         // A supervisor's fault ends the supervisor, which is a child of the victim.
@@ -178,7 +195,10 @@ impl Crash {
         let Some(process) = testbed.process(victim) else { return };
         let ended = process.wait(if must_end { PATIENCE } else { MAY_END_WITHIN }).await.is_some();
         if must_end && !ended {
-            testbed.not_up(&victim.to_string(), format!("it went on after a {action} at {}", self.point.name));
+            testbed.not_up(
+                &victim.to_string(),
+                format!("it went on after a {action} at {}", self.point.name),
+            );
         }
         if deadly || action == "error" {
             kill(testbed, victim);

@@ -1,7 +1,8 @@
 //! Disks that are full, and disks that are slow.
 //!
-//! A full one is filled to the last blocks by a file that another program may have written there. A slow one is throttled by the
-//! control group of its master's process (cgroup v1, `blkio`), which is entered when the process starts.
+//! A full one is filled to the last blocks by a file that another program may have written there. A
+//! slow one is throttled by the control group of its master's process (cgroup v1, `blkio`), which
+//! is entered when the process starts.
 
 use super::{Made, Nemesis};
 use crate::real::inside::Absent;
@@ -80,15 +81,20 @@ impl Nemesis for Full {
             testbed.cluster.fleet.masters[number].process = None;
             return Ok(Some(format!("{name} ended: {:?}", ending.said.last())));
         }
-        let said = testbed.cluster.fleet.masters[number].process.as_ref().map(|process| process.said());
-        if said.is_some_and(|said| said.lines().last().is_some_and(|line| line.contains("waits for room"))) {
+        let said =
+            testbed.cluster.fleet.masters[number].process.as_ref().map(|process| process.said());
+        if said.is_some_and(|said| {
+            said.lines().last().is_some_and(|line| line.contains("waits for room"))
+        }) {
             return Ok(Some(format!("{name} waits for room")));
         }
         let mut client = testbed.cluster.client(number);
         let asked = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
         let refused = tokio::time::timeout(REFUSAL_TIMEOUT, asked).await.ok().and_then(Result::err);
         let words = refused.map(|error| error.to_string()).unwrap_or_default();
-        Ok(words.contains("is exhausted").then(|| format!("{name} refused: {}", words.lines().next().unwrap_or_default())))
+        Ok(words
+            .contains("is exhausted")
+            .then(|| format!("{name} refused: {}", words.lines().next().unwrap_or_default())))
     }
 
     async fn heal(&mut self, _testbed: &mut Testbed) -> anyhow::Result<()> {
@@ -129,7 +135,9 @@ impl Nemesis for Slow {
 
     fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
         if !Path::new(CONTROLLER).join("blkio.throttle.write_iops_device").exists() {
-            return Err(Absent(format!("slow disk: {CONTROLLER} has no throttle (cgroup v1, blkio)")));
+            return Err(Absent(format!(
+                "slow disk: {CONTROLLER} has no throttle (cgroup v1, blkio)"
+            )));
         }
         if testbed.disks.is_some() {
             Ok(())
@@ -145,7 +153,8 @@ impl Nemesis for Slow {
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let number = testbed.draw(1, true).await[0];
         let name = testbed.name(number);
-        let group = Path::new(CONTROLLER).join(format!("saltern-jepsen-{}-{name}", std::process::id()));
+        let group =
+            Path::new(CONTROLLER).join(format!("saltern-jepsen-{}-{name}", std::process::id()));
         fs::create_dir_all(&group).with_context(|| group.display().to_string())?;
         let device = stat(&testbed.cluster.fleet.masters[number].data())?.st_dev;
         let device = format!("{}:{}", major(device), minor(device));
@@ -156,20 +165,26 @@ impl Nemesis for Slow {
         fs::write(group.join("cgroup.procs"), process.id().to_string())?;
         let variables = &mut testbed.cluster.fleet.masters[number].environment;
         variables.insert(GROUP_VARIABLE.into(), group.display().to_string());
-        Ok(Made::new(format!("slow disk: {name}, {SLOW_IOPS} writes a second"), testbed.names(&[number])))
+        Ok(Made::new(
+            format!("slow disk: {name}, {SLOW_IOPS} writes a second"),
+            testbed.names(&[number]),
+        ))
     }
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some((number, group, _)) = &self.throttled else { return Ok(None) };
         let probe = testbed.cluster.fleet.masters[*number].data().join("probe.tmp~");
         let script = format!(
-            "echo $$ >'{}/cgroup.procs'; dd if=/dev/zero of='{}' bs=4096 count=4 oflag=dsync 2>/dev/null; rm -f '{}'",
+            "echo $$ >'{}/cgroup.procs'; dd if=/dev/zero of='{}' bs=4096 count=4 oflag=dsync \
+             2>/dev/null; rm -f '{}'",
             group.display(),
             probe.display(),
             probe.display()
         );
         let begun = self.clock.monotonic();
-        let status = tokio::task::spawn_blocking(move || Command::new("sh").args(["-c", &script]).status()).await??;
+        let status =
+            tokio::task::spawn_blocking(move || Command::new("sh").args(["-c", &script]).status())
+                .await??;
         let took = self.clock.monotonic().saturating_sub(begun);
         let seen = status.success() && took >= SLOW_SYNC;
         Ok(seen.then(|| format!("four synced blocks took {} ms", took.as_millis())))

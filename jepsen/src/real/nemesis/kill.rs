@@ -74,8 +74,10 @@ impl Nemesis for Kill {
         let who = self.whom[self.next % self.whom.len()];
         self.next += 1;
         let (count, with_leader) = who.of(testbed.masters());
-        // The victim must really be the leader: gaps after the death of leaders have limits of their own.
-        let leader = if with_leader { Some(testbed.leader_soon().await?) } else { testbed.leader().await };
+        // The victim must really be the leader: gaps after the death of leaders have limits of
+        // their own.
+        let leader =
+            if with_leader { Some(testbed.leader_soon().await?) } else { testbed.leader().await };
         let victims = testbed.draw_beside(leader, count, with_leader);
         if 2 * victims.len() >= testbed.masters() {
             testbed.apart.mark(0..testbed.masters());

@@ -41,14 +41,16 @@ impl Nemesis for Lead {
             testbed.harm();
             let mut client = testbed.client();
             let asked = client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request);
-            let answer = tokio::time::timeout(CHANGE_TIMEOUT, asked).await.ok().and_then(Result::ok);
+            let answer =
+                tokio::time::timeout(CHANGE_TIMEOUT, asked).await.ok().and_then(Result::ok);
             (self.from, self.answer) = (Some(from), answer.map(|answer| answer.value));
             let words = format!("leadership handed over: from {} to {name}", testbed.name(from));
             last = Some(Made::new(words, testbed.names(&[from])));
             if self.answer.as_ref().is_some_and(|answer| answer.changed) {
                 break;
             }
-            // Refused while the one who is to lead lags, or has just come back: another one may not.
+            // Refused while the one who is to lead lags, or has just come back: another one may
+            // not.
             tokio::time::sleep(AGAIN).await;
         }
         last.context("it was asked for at least once")
@@ -57,7 +59,8 @@ impl Nemesis for Lead {
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let leader = testbed.leader().await;
         let told = self.answer.as_ref().filter(|answer| answer.changed);
-        let Some(leader) = leader.filter(|leader| Some(*leader) != self.from || told.is_some()) else {
+        let Some(leader) = leader.filter(|leader| Some(*leader) != self.from || told.is_some())
+        else {
             return Ok(None);
         };
         let took = told.map(|told| format!(", {} ms", told.took_ms)).unwrap_or_default();

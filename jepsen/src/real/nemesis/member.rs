@@ -1,4 +1,5 @@
-//! Membership: a master is demoted and promoted again, or removed for good and another one joins under its name.
+//! Membership: a master is demoted and promoted again, or removed for good and another one joins
+//! under its name.
 
 use super::roll::change;
 use super::{Made, Nemesis};
@@ -46,7 +47,8 @@ impl Nemesis for Membership {
         let number = testbed.draw(1, with_leader).await[0];
         let id = id_of(testbed, number).await?;
         testbed.harm();
-        let seen = if removed { remove(testbed, number).await? } else { demote(testbed, number).await? };
+        let seen =
+            if removed { remove(testbed, number).await? } else { demote(testbed, number).await? };
         self.struck = Some(Struck { number, removed, id, seen });
         let word = if removed { "removed" } else { "demoted" };
         Ok(Made::new(format!("member {word}: {}", testbed.name(number)), testbed.names(&[number])))
@@ -65,7 +67,11 @@ impl Nemesis for Membership {
         testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
         testbed.wait_for_voters().await?;
         let fresh = id_of(testbed, number).await?;
-        ensure!(fresh != id, "{} came back under the number {id} that it had", testbed.name(number));
+        ensure!(
+            fresh != id,
+            "{} came back under the number {id} that it had",
+            testbed.name(number)
+        );
         Ok(())
     }
 }
@@ -77,7 +83,8 @@ pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId>
     loop {
         for asked in testbed.running() {
             let status = testbed.status(asked).await.filter(|status| status.quorum);
-            let member = status.and_then(|status| status.members.into_iter().find(|member| member.name == name));
+            let member = status
+                .and_then(|status| status.members.into_iter().find(|member| member.name == name));
             if let Some(member) = member {
                 return Ok(member.id);
             }
@@ -89,7 +96,8 @@ pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId>
 async fn demote(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
     change(testbed, MemberChange::Demote, number).await?;
     let name = testbed.name(number);
-    let asked = testbed.running().into_iter().find(|other| *other != number).context("another one runs")?;
+    let asked =
+        testbed.running().into_iter().find(|other| *other != number).context("another one runs")?;
     let status = testbed.status(asked).await;
     let role = status
         .and_then(|status| status.members.into_iter().find(|member| member.name == name))
@@ -102,7 +110,10 @@ pub async fn remove(testbed: &mut Testbed, number: usize) -> anyhow::Result<Opti
     change(testbed, MemberChange::Remove, number).await?;
     let name = testbed.name(number);
     let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it ran")?;
-    let ending = process.wait(UP_TIMEOUT).await.with_context(|| format!("{name} was removed and goes on"))?;
+    let ending = process
+        .wait(UP_TIMEOUT)
+        .await
+        .with_context(|| format!("{name} was removed and goes on"))?;
     testbed.cluster.fleet.masters[number].process = None;
     let code = ending.status.code();
     Ok((code == Some(EXIT_REMOVED)).then(|| format!("{name} ended with {EXIT_REMOVED} by itself")))

@@ -1,4 +1,5 @@
-//! Nemeses: each makes one kind of fault, says what showed that it was there, and heals it. One a file.
+//! Nemeses: each makes one kind of fault, says what showed that it was there, and heals it. One a
+//! file.
 //!
 //! ```text
 //!   make ─▶ held for a while, under load ─▶ observed? ─▶ heal ─▶ every master serves again ─▶ next
@@ -23,8 +24,9 @@
 //! | [`usurp`] | a bit flips in the log of one of those that acknowledged; the rest of them die | `check` complains; packets that were dropped |
 //! | [`choreography`] | what broke other systems: several of these at one time | all of them |
 //!
-//! **Invariants.** A strike that was not observed fails the run: it showed nothing. Whatever a nemesis made, it heals, also when it
-//! saw nothing. **It refuses** to strike where the machine cannot: [`Nemesis::possible`] names what is missing, and the run says so.
+//! **Invariants.** A strike that was not observed fails the run: it showed nothing. Whatever a
+//! nemesis made, it heals, also when it saw nothing. **It refuses** to strike where the machine
+//! cannot: [`Nemesis::possible`] names what is missing, and the run says so.
 
 pub mod choreography;
 pub mod clock;

@@ -1,4 +1,5 @@
-//! Partitions: packets between hosts are dropped, lost by chance or answered with resets, until healed.
+//! Partitions: packets between hosts are dropped, lost by chance or answered with resets, until
+//! healed.
 
 use super::{Made, Nemesis};
 use crate::real::net::grudge::{Grudge, Shape};

@@ -1,4 +1,5 @@
-//! Power loss: the disks of one master, of a majority, of all, or of a minion lose what was not synced.
+//! Power loss: the disks of one master, of a majority, of all, or of a minion lose what was not
+//! synced.
 
 use super::kill::Who;
 use super::{Made, Nemesis};
@@ -25,7 +26,8 @@ pub struct Power {
 impl Power {
     /// Of one master, of a majority, of all, and of a minion.
     pub fn every() -> Self {
-        let whom = vec![Some(Who::Leader), Some(Who::Majority), Some(Who::All), Some(Who::Follower), None];
+        let whom =
+            vec![Some(Who::Leader), Some(Who::Majority), Some(Who::All), Some(Who::Follower), None];
         Self { whom, next: 0, lost: Vec::new() }
     }
 
@@ -47,7 +49,11 @@ impl Nemesis for Power {
     }
 
     fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
-        if testbed.disks.is_some() { Ok(()) } else { Err(Absent("no disks of their own in this run".into())) }
+        if testbed.disks.is_some() {
+            Ok(())
+        } else {
+            Err(Absent("no disks of their own in this run".into()))
+        }
     }
 
     fn hold_ms(&self) -> Range<u64> {
@@ -69,12 +75,16 @@ impl Nemesis for Power {
         };
         self.lost = lose(testbed, &victims).await?;
         let names: BTreeSet<String> = victims.iter().map(ToString::to_string).collect();
-        Ok(Made::new(format!("power loss of {}: {names:?}", who.map_or("a minion", Who::word)), names))
+        Ok(Made::new(
+            format!("power loss of {}: {names:?}", who.map_or("a minion", Who::word)),
+            names,
+        ))
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let count = self.lost.len();
-        Ok((count > 0).then(|| format!("{count} file systems took no writes and were mounted anew")))
+        Ok((count > 0)
+            .then(|| format!("{count} file systems took no writes and were mounted anew")))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
@@ -85,18 +95,22 @@ impl Nemesis for Power {
     }
 }
 
-/// The power of these fails, all at one moment. Gives those whose disks took no writes afterwards and were mounted anew; they do
-/// not run.
+/// The power of these fails, all at one moment. Gives those whose disks took no writes afterwards
+/// and were mounted anew; they do not run.
 pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<Vec<Member>> {
     let masters = victims.iter().filter(|member| matches!(member, Member::Master(_))).count();
     if 2 * masters >= testbed.masters() {
         testbed.apart.mark(0..testbed.masters());
     }
     testbed.harm();
-    // A machine without power says nothing more. A process that outlives its file system by a moment could.
+    // A machine without power says nothing more. A process that outlives its file system by a
+    // moment could.
     for member in victims {
         if let Some(process) = testbed.process(*member).as_ref() {
-            ensure!(process.freeze_whole(FREEZE_WITHIN).await, "{member} did not stop within {FREEZE_WITHIN:?}");
+            ensure!(
+                process.freeze_whole(FREEZE_WITHIN).await,
+                "{member} did not stop within {FREEZE_WITHIN:?}"
+            );
         }
     }
     let mut lost = Vec::new();

@@ -1,8 +1,9 @@
-//! Quorum loss with recovery: the disks of a majority are gone for good, a survivor carries on alone, and the other masters join
-//! anew.
+//! Quorum loss with recovery: the disks of a majority are gone for good, a survivor carries on
+//! alone, and the other masters join anew.
 //!
-//! What only the lost disks held is lost with them, and `recover plan` says so. Before the disks go, clients therefore pause until the
-//! survivor holds everything: then every acknowledged write must survive.
+//! What only the lost disks held is lost with them, and `recover plan` says so. Before the disks
+//! go, clients therefore pause until the survivor holds everything: then every acknowledged write
+//! must survive.
 
 use super::member::{empty, join_anew};
 use super::{Made, Nemesis};
@@ -41,7 +42,8 @@ impl Nemesis for Quorum {
         let rest = testbed.site.rest_all(REST_TIMEOUT).await;
         ensure!(rest.is_some(), "clients do not come to rest");
         holds_everything(testbed, survivor).await?;
-        let lost: Vec<usize> = (0..testbed.masters()).filter(|number| *number != survivor).collect();
+        let lost: Vec<usize> =
+            (0..testbed.masters()).filter(|number| *number != survivor).collect();
         for number in 0..testbed.masters() {
             testbed.kill(number);
         }
@@ -51,20 +53,29 @@ impl Nemesis for Quorum {
         let planned = testbed.command(survivor, &["recover", "plan"])?;
         ensure!(planned.status.success(), "{}", said(&planned));
         let plan = String::from_utf8_lossy(&planned.stdout).into_owned();
-        let report = plan.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
+        let report = plan
+            .lines()
+            .find_map(|line| line.strip_prefix("report "))
+            .context("there is a report")?;
         let report: Value = serde_json::from_str(report)?;
         let cluster = report["cluster"].as_str().context("it names the cluster")?.to_owned();
         let root_key = testbed.cluster.fleet.root_key();
-        let words = ["recover", "apply", "--confirm", &cluster].into_iter().chain(root_key.iter().map(String::as_str));
+        let words = ["recover", "apply", "--confirm", &cluster]
+            .into_iter()
+            .chain(root_key.iter().map(String::as_str));
         let applied = testbed.command(survivor, &words.collect::<Vec<_>>())?;
         ensure!(applied.status.success(), "{}", said(&applied));
         testbed.start(survivor)?;
         let status = testbed.cluster.wait_for_serving(survivor, UP_TIMEOUT).await?;
         let generation = status.master_list.0;
-        self.seen =
-            (generation > 1).then(|| format!("{} serves alone in generation {generation}", testbed.name(survivor)));
+        self.seen = (generation > 1)
+            .then(|| format!("{} serves alone in generation {generation}", testbed.name(survivor)));
         drop(rest);
-        let words = format!("quorum lost: {} disks are gone, {} recovers", lost.len(), testbed.name(survivor));
+        let words = format!(
+            "quorum lost: {} disks are gone, {} recovers",
+            lost.len(),
+            testbed.name(survivor)
+        );
         Ok(Made::new(words, testbed.names(&(0..testbed.masters()).collect::<Vec<_>>())))
     }
 
@@ -95,11 +106,16 @@ async fn holds_everything(testbed: &Testbed, survivor: usize) -> anyhow::Result<
             newest = answer.map_or(newest, |answer| answer.revision.0.max(newest));
         }
         let mut client = testbed.cluster.client(survivor);
-        let held = client.get::<Value>("/v1/config", "").await.map_or(0, |answer| answer.revision.0);
+        let held =
+            client.get::<Value>("/v1/config", "").await.map_or(0, |answer| answer.revision.0);
         if newest > 0 && held >= newest {
             return Ok(());
         }
-        ensure!(testbed.site.now() < end, "{} holds {held} of {newest} entries", testbed.name(survivor));
+        ensure!(
+            testbed.site.now() < end,
+            "{} holds {held} of {newest} entries",
+            testbed.name(survivor)
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

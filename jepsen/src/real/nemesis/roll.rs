@@ -1,4 +1,5 @@
-//! A rolling restart: one master after the other is drained, asked to end, started, and takes minions again.
+//! A rolling restart: one master after the other is drained, asked to end, started, and takes
+//! minions again.
 
 use super::{Made, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed, UP_TIMEOUT};
@@ -44,7 +45,10 @@ impl Nemesis for Roll {
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        Ok(self.ended.filter(|(_, code)| *code == Some(0)).map(|_| "it was drained and ended with 0".into()))
+        Ok(self
+            .ended
+            .filter(|(_, code)| *code == Some(0))
+            .map(|_| "it was drained and ended with 0".into()))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {

@@ -1,4 +1,5 @@
-//! Snapshots under load: a master is away until the others have purged what it lacks, so that only a snapshot brings it back.
+//! Snapshots under load: a master is away until the others have purged what it lacks, so that only
+//! a snapshot brings it back.
 
 use super::{Made, Nemesis};
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
@@ -52,7 +53,11 @@ impl Nemesis for Behind {
         // A master that does not come up is reported by `Testbed::make_whole`.
         let _ = testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await;
         Ok(Made::new(
-            format!("snapshot needed: {} was away for {} entries", testbed.name(number), self.entries),
+            format!(
+                "snapshot needed: {} was away for {} entries",
+                testbed.name(number),
+                self.entries
+            ),
             testbed.names(&[number]),
         ))
     }
@@ -78,7 +83,9 @@ async fn last_log(testbed: &Testbed) -> u64 {
     let mut newest = 0;
     for number in testbed.running() {
         let status = testbed.status(number).await;
-        let logs = status.iter().flat_map(|status| status.members.iter().filter_map(|member| member.last_log));
+        let logs = status
+            .iter()
+            .flat_map(|status| status.members.iter().filter_map(|member| member.last_log));
         newest = logs.max().unwrap_or(0).max(newest);
     }
     newest

@@ -1,4 +1,5 @@
-//! Storms: all minions of the swarm at once, cut off or started anew, so that every master is stormed.
+//! Storms: all minions of the swarm at once, cut off or started anew, so that every master is
+//! stormed.
 
 use super::{Made, Nemesis};
 use crate::real::inside::Absent;
@@ -25,7 +26,11 @@ impl Nemesis for Storm {
     }
 
     fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
-        if testbed.swarm.is_some() { Ok(()) } else { Err(Absent("storm: no swarm in this run".into())) }
+        if testbed.swarm.is_some() {
+            Ok(())
+        } else {
+            Err(Absent("storm: no swarm in this run".into()))
+        }
     }
 
     fn hold_ms(&self) -> Range<u64> {

@@ -7,8 +7,9 @@
 //!   4  the leader's half comes back
 //! ```
 //!
-//! In step 3 the damaged one has to refuse, so that no master leads. One that takes the end of what it can read for the end of its log
-//! elects a leader that writes other entries over the acknowledged ones.
+//! In step 3 the damaged one has to refuse, so that no master leads. One that takes the end of what
+//! it can read for the end of its log elects a leader that writes other entries over the
+//! acknowledged ones.
 
 use super::corrupt::{Checked, Harm, check, rejoin};
 use super::partition::apply;
@@ -22,7 +23,8 @@ use std::time::Duration;
 /// How long is written without those that lag.
 const LAG: Duration = Duration::from_millis(1_500);
 
-/// How long one that serves again may have to itself before others are started: nothing waits for it.
+/// How long one that serves again may have to itself before others are started: nothing waits for
+/// it.
 const STEP: Duration = Duration::from_millis(500);
 
 /// One fault after the other, each in another place of the log.
@@ -51,7 +53,8 @@ impl Nemesis for Usurp {
         let (dying, rest) = all.split_at(half);
         let damaged = rest[0];
         let lagging = &rest[1..];
-        let others: Vec<usize> = dying.iter().copied().chain([damaged]).chain(testbed.net.others()).collect();
+        let others: Vec<usize> =
+            dying.iter().copied().chain([damaged]).chain(testbed.net.others()).collect();
         self.dropped_before = testbed.net.dropped()?;
         apply(testbed, &Grudge::apart(lagging, &others))?;
         tokio::time::sleep(LAG).await;
@@ -61,11 +64,14 @@ impl Nemesis for Usurp {
         }
         self.dead = dying.to_vec();
         let data = testbed.cluster.fleet.masters[damaged].data();
-        let done = Harm::LogBit.apply(&data, &mut testbed.rng)?.unwrap_or_else(|| "nothing to damage".into());
+        let done = Harm::LogBit
+            .apply(&data, &mut testbed.rng)?
+            .unwrap_or_else(|| "nothing to damage".into());
         self.damaged = Some((damaged, done.clone(), check(testbed, damaged)?));
         testbed.net.heal()?;
         testbed.start(damaged)?;
-        let words = format!("usurp: {}: {done}; {:?} lag", testbed.name(damaged), testbed.names(lagging));
+        let words =
+            format!("usurp: {}: {done}; {:?} lag", testbed.name(damaged), testbed.names(lagging));
         let names = testbed.names(&all[..=half]);
         Ok(Made::new(words, names))
     }
@@ -85,7 +91,9 @@ impl Nemesis for Usurp {
         }
         tokio::time::sleep(STEP).await;
         match self.damaged.take() {
-            Some((number, done, checked)) if checked.found => rejoin(testbed, number, &checked, &done).await,
+            Some((number, done, checked)) if checked.found => {
+                rejoin(testbed, number, &checked, &done).await
+            }
             // It serves what it could read, and the checkers look at what.
             Some(_) | None => Ok(()),
         }

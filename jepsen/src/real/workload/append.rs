@@ -1,12 +1,13 @@
-//! List-append over a command that changes several objects: a job for several minions takes its place among the jobs of each of
-//! them, in one entry of the log. A list is what one minion was ever asked to do in a round, in the order of the log, which is the
-//! order of the truth's time at which each job was opened; a read of the list of jobs shows all lists at one revision.
+//! List-append over a command that changes several objects: a job for several minions takes its
+//! place among the jobs of each of them, in one entry of the log. A list is what one minion was
+//! ever asked to do in a round, in the order of the log, which is the order of the truth's time at
+//! which each job was opened; a read of the list of jobs shows all lists at one revision.
 //!
-//! (The other command that changes several objects, accepting many keys at a time, changes registers and not lists: it is part of
-//! how the swarm comes up.)
+//! (The other command that changes several objects, accepting many keys at a time, changes
+//! registers and not lists: it is part of how the swarm comes up.)
 //!
-//! Rounds keep lists short: of [`ELEMENTS_MAX`] elements. A read that does not reach back to the beginning of its round is incomplete,
-//! and is recorded as refused.
+//! Rounds keep lists short: of [`ELEMENTS_MAX`] elements. A read that does not reach back to the
+//! beginning of its round is incomplete, and is recorded as refused.
 
 use super::{Load, jobs, stream};
 use crate::real::site::{Outcome, Site, Written};
@@ -32,11 +33,12 @@ const ELEMENTS_MAX: u64 = 60;
 /// Lists.
 const LISTS: usize = 6;
 
-/// Jobs of one read. It must hold all jobs of a round, with those of the other clients, and of the time before.
+/// Jobs of one read. It must hold all jobs of a round, with those of the other clients, and of the
+/// time before.
 const PAGE: usize = 600;
 
-/// How much older than its round the oldest job of a read must be: masters mint jids by the truth's time that each has, which may
-/// be as far apart as a fault lasts.
+/// How much older than its round the oldest job of a read must be: masters mint jids by the truth's
+/// time that each has, which may be as far apart as a fault lasts.
 const MARGIN_MICROS: u64 = 20_000_000;
 
 /// The function that appends: it changes nothing on a minion.
@@ -63,7 +65,8 @@ pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
     }
 }
 
-/// The next element: its round and number. A new round begins when the last one is full and the truth's time is known.
+/// The next element: its round and number. A new round begins when the last one is full and the
+/// truth's time is known.
 async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
     let full = {
         let round = round.lock();
@@ -100,11 +103,15 @@ async fn append(load: Load, number: u64, round: Shared) {
         let turn = site.turn().await;
         if let Some((round, element)) = next(site, &round).await {
             let wanted = rng.random_range(2..=all.len().min(4));
-            let lists: BTreeSet<String> = all.sample(&mut rng, wanted).map(|list| (*list).clone()).collect();
+            let lists: BTreeSet<String> =
+                all.sample(&mut rng, wanted).map(|list| (*list).clone()).collect();
             let job = jobs::of(FUNCTION, token(round, element), &lists);
             let begun = site.now();
-            let (outcome, jid) = match site.write::<_, Submitted>(&mut rng, "/v1/jobs", &job).await {
-                Written::Done(answer) => (Outcome::Done(answer.revision.0), Some(answer.value.jid.to_string())),
+            let (outcome, jid) = match site.write::<_, Submitted>(&mut rng, "/v1/jobs", &job).await
+            {
+                Written::Done(answer) => {
+                    (Outcome::Done(answer.revision.0), Some(answer.value.jid.to_string()))
+                }
                 Written::Refused | Written::Denied => (Outcome::Refused, None),
                 Written::Unknown => (Outcome::Unknown, None),
             };
@@ -131,9 +138,11 @@ async fn read(load: Load, number: u64, round: Shared) {
             let path = format!("/v1/jobs?limit={PAGE}");
             let answer = site.read(client.get::<JobPage>(&path, "consistent=true")).await;
             let whole = answer.filter(|answer| reaches(&answer.value, since));
-            let outcome = whole.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
-            let lists =
-                whole.map(|answer| of(&answer.value.jobs).remove(&round).unwrap_or_default()).unwrap_or_default();
+            let outcome =
+                whole.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
+            let lists = whole
+                .map(|answer| of(&answer.value.jobs).remove(&round).unwrap_or_default())
+                .unwrap_or_default();
             site.record(&process, Op::ReadLists { round, lists }, outcome, begun);
         }
         drop(turn);
@@ -145,7 +154,9 @@ async fn read(load: Load, number: u64, round: Shared) {
 fn reaches(page: &JobPage, since: LogicalTime) -> bool {
     let oldest = page.jobs.last().map(|job| job.opened);
     page.next.is_none()
-        || oldest.is_some_and(|oldest| oldest.unix_micros().saturating_add(MARGIN_MICROS) < since.unix_micros())
+        || oldest.is_some_and(|oldest| {
+            oldest.unix_micros().saturating_add(MARGIN_MICROS) < since.unix_micros()
+        })
 }
 
 fn token(round: u64, element: u64) -> String {

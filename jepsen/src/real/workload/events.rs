@@ -1,4 +1,5 @@
-//! Streams of events: one listener a master, which writes down what each stream told of new jobs, from its beginning to its end.
+//! Streams of events: one listener a master, which writes down what each stream told of new jobs,
+//! from its beginning to its end.
 
 use super::Load;
 use crate::real::site::Outcome;
@@ -20,7 +21,8 @@ pub(super) async fn run(load: Load, number: usize) {
     let process = format!("events-{}", number + 1);
     while !site.stop.is_cancelled() {
         let mut client = site.client_of(number);
-        let opened = tokio::time::timeout(BEGIN_TIMEOUT, client.events("/v1/events", "", None)).await;
+        let opened =
+            tokio::time::timeout(BEGIN_TIMEOUT, client.events("/v1/events", "", None)).await;
         let Ok(Ok(mut events)) = opened else {
             tokio::select! {
                 () = site.stop.cancelled() => return,
@@ -41,12 +43,17 @@ pub(super) async fn run(load: Load, number: usize) {
                 break;
             };
             lagged |= matches!(event.tag.as_str(), "salt/lag" | "salt/gap");
-            if let Some(jid) = event.tag.strip_prefix("salt/job/").and_then(|rest| rest.strip_suffix("/new")) {
+            if let Some(jid) =
+                event.tag.strip_prefix("salt/job/").and_then(|rest| rest.strip_suffix("/new"))
+            {
                 jobs.push((event.revision.0, jid.to_owned()));
             }
             if jobs.len() >= JOBS_MAX {
-                let op =
-                    Op::Stream { master: load.ports[number].master.clone(), lagged, jobs: std::mem::take(&mut jobs) };
+                let op = Op::Stream {
+                    master: load.ports[number].master.clone(),
+                    lagged,
+                    jobs: std::mem::take(&mut jobs),
+                };
                 site.record(&process, op, Outcome::Done(0), begun);
                 begun = site.now();
             }

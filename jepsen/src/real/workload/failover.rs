@@ -1,4 +1,5 @@
-//! Who leads and where minions work, over time: what gaps are measured by, and what the page of a run draws.
+//! Who leads and where minions work, over time: what gaps are measured by, and what the page of a
+//! run draws.
 
 use super::Load;
 use crate::real::testbed::leader_of;
@@ -30,8 +31,8 @@ pub(super) async fn watch(load: Load) {
     }
 }
 
-/// Writes down where the swarm's minions worked since it was asked last. They tell wall-clock time of this machine, which
-/// nothing in a run turns for them.
+/// Writes down where the swarm's minions worked since it was asked last. They tell wall-clock time
+/// of this machine, which nothing in a run turns for them.
 pub fn write_down(load: &Load, swarm: &mut Swarm) {
     let wall = SystemClock::new().wall_unix_micros();
     let now = load.site.now();
@@ -42,13 +43,15 @@ pub fn write_down(load: &Load, swarm: &mut Swarm) {
     }
 }
 
-/// Waits until every minion of the swarm works through a master, and writes down where they worked meanwhile. A minion that does not
-/// within this time is recorded so in the history, and the checker finds it.
+/// Waits until every minion of the swarm works through a master, and writes down where they worked
+/// meanwhile. A minion that does not within this time is recorded so in the history, and the
+/// checker finds it.
 pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, within: Duration) {
     let site = &load.site;
     let mut read = 0;
     // `None` until there is a report about the minion.
-    let mut works: BTreeMap<String, Option<bool>> = load.swarm.iter().map(|minion| (minion.clone(), None)).collect();
+    let mut works: BTreeMap<String, Option<bool>> =
+        load.swarm.iter().map(|minion| (minion.clone(), None)).collect();
     let end = site.now() + within;
     loop {
         write_down(load, swarm);

@@ -139,16 +139,28 @@ pub fn token_of(function: &str, arguments: &[Value]) -> Option<String> {
 /// A job as a master shows it, for the history.
 pub fn seen(view: &JobView) -> Option<JobSeen> {
     let token = token_of(&view.summary.function, &view.summary.arguments)?;
-    let returned = |returned: &saltern_wire::api::ReturnView| (word(returned.state), digest(&returned.value));
+    let returned =
+        |returned: &saltern_wire::api::ReturnView| (word(returned.state), digest(&returned.value));
     Some(JobSeen {
         token,
         minions: view.minions.iter().map(ToString::to_string).collect(),
         done: view.summary.state == saltern_wire::api::JobState::Done,
-        returns: view.returns.iter().map(|(minion, view)| (minion.to_string(), returned(view))).collect(),
-        missing: view.missing.iter().map(|missing| (missing.minion.to_string(), word(missing.state))).collect(),
+        returns: view
+            .returns
+            .iter()
+            .map(|(minion, view)| (minion.to_string(), returned(view)))
+            .collect(),
+        missing: view
+            .missing
+            .iter()
+            .map(|missing| (missing.minion.to_string(), word(missing.state)))
+            .collect(),
     })
 }
 
 fn word(state: Progress) -> String {
-    serde_json::to_value(state).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
+    serde_json::to_value(state)
+        .ok()
+        .and_then(|value| value.as_str().map(str::to_owned))
+        .unwrap_or_default()
 }

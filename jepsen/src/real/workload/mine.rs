@@ -1,5 +1,5 @@
-//! Mine registers: minions report numbers that rise. A minion reads its number from a file when the job runs, so the number that it
-//! reports never falls, however late a job runs.
+//! Mine registers: minions report numbers that rise. A minion reads its number from a file when the
+//! job runs, so the number that it reports never falls, however late a job runs.
 
 use super::{Load, jobs, stream};
 use crate::real::site::{Outcome, Site, Written};
@@ -24,7 +24,8 @@ pub(super) async fn run(load: Load) {
     let site = &load.site;
     let mut rng = site.rng(stream::MINE);
     let mut counters = vec![0_u64; load.workers.len()];
-    // One session over all masters: the revision of every answer is handed back with the next question.
+    // One session over all masters: the revision of every answer is handed back with the next
+    // question.
     let mut session = site.client(&mut rng, None);
     while !site.stop.is_cancelled() && !counters.is_empty() {
         let turn = site.turn().await;
@@ -80,7 +81,8 @@ async fn committed(site: &Site, jid: JobId, rng: &mut ChaCha8Rng) -> Option<u64>
         let answer = site.read(client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
         if let Some(answer) = answer.filter(|answer| answer.value.summary.state == JobState::Done) {
             let returned = answer.value.returns.values().next()?;
-            return (returned.success && returned.value == Value::Bool(true)).then_some(answer.revision.0);
+            return (returned.success && returned.value == Value::Bool(true))
+                .then_some(answer.revision.0);
         }
         tokio::time::sleep(Duration::from_millis(60)).await;
     }
@@ -91,7 +93,8 @@ async fn read(site: &Site, process: &str, minion: &str, consistent: bool, client
     let path = format!("/v1/mine?kind=glob&target={minion}&function={FUNCTION}");
     let parameters = if consistent { "consistent=true" } else { "" };
     let answer = site.read(client.get::<Vec<MineEntry>>(&path, parameters)).await;
-    let outcome = answer.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
+    let outcome =
+        answer.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
     let counter = answer.as_ref().and_then(|answer| numbers(&answer.value).remove(minion));
     let op = Op::ReadMine { minion: minion.to_owned(), consistent, counter };
     site.record(process, op, outcome, begun);

@@ -1,4 +1,5 @@
-//! Workloads: clients that do one thing each, one operation after another, and write down what they heard. One kind a file.
+//! Workloads: clients that do one thing each, one operation after another, and write down what they
+//! heard. One kind a file.
 //!
 //! | file | what its clients do | promise |
 //! |---|---|---|
@@ -16,9 +17,10 @@
 //! | [`pushes`] | push directories against each other, and read their revisions | P12 |
 //! | [`failover`] | watch who leads, and through whom every minion of the swarm works | P7 |
 //!
-//! **Invariants.** A key, a register and a mine value have one writer each, so what a read may show is known. A write is asked for
-//! until its outcome is known. Every client ends when the run does, after the operation that it is at. Before each operation a
-//! client takes its turn ([`Site::turn`]), so that all of them can be made to rest.
+//! **Invariants.** A key, a register and a mine value have one writer each, so what a read may show
+//! is known. A write is asked for until its outcome is known. Every client ends when the run does,
+//! after the operation that it is at. Before each operation a client takes its turn
+//! ([`Site::turn`]), so that all of them can be made to rest.
 
 pub mod append;
 pub mod events;
@@ -159,7 +161,8 @@ impl Load {
         };
         let ids: Vec<String> = fleet.minions.iter().map(|minion| minion.id.clone()).collect();
         let (workers, guests) = ids.split_at(testbed.wanted.workers.min(ids.len()));
-        let swarm = (1..=testbed.wanted.swarm).map(|number| format!("{SWARM_PREFIX}-{number}")).collect();
+        let swarm =
+            (1..=testbed.wanted.swarm).map(|number| format!("{SWARM_PREFIX}-{number}")).collect();
         Ok(Self {
             site: testbed.site.clone(),
             apart: testbed.apart.clone(),

@@ -1,4 +1,5 @@
-//! Phantoms: minions that are nothing but a key. They open a session with a master, say who they are, and hear their key's status.
+//! Phantoms: minions that are nothing but a key. They open a session with a master, say who they
+//! are, and hear their key's status.
 
 use super::Port;
 use anyhow::Context;
@@ -53,7 +54,8 @@ impl Phantoms {
         let standing = async {
             let address = Address::new(port.session.ip().to_string(), port.session.port());
             let link = self.transport.dial(&address).await?;
-            let mut session = Session::open(link, &phantom.credentials, &SystemEntropy, PATIENCE).await?;
+            let mut session =
+                Session::open(link, &phantom.credentials, &SystemEntropy, PATIENCE).await?;
             let attach = Attach {
                 version: env!("CARGO_PKG_VERSION").into(),
                 incarnation: phantom.incarnation,
@@ -71,6 +73,8 @@ impl Phantoms {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, standing).await.with_context(|| format!("{} does not say", port.master))?
+        tokio::time::timeout(PATIENCE, standing)
+            .await
+            .with_context(|| format!("{} does not say", port.master))?
     }
 }

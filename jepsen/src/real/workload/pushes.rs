@@ -1,7 +1,8 @@
-//! Operators who push directories into the same environment with `saltern files push`, each time at a drawn master.
+//! Operators who push directories into the same environment with `saltern files push`, each time at
+//! a drawn master.
 //!
-//! Every file of a push holds its number. Each environment takes fewer pushes than it keeps revisions, so every acknowledged one
-//! has to be readable on every master at the end.
+//! Every file of a push holds its number. Each environment takes fewer pushes than it keeps
+//! revisions, so every acknowledged one has to be readable on every master at the end.
 
 use super::{Load, stream};
 use crate::real::site::{Outcome, Site};
@@ -45,12 +46,16 @@ async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
         let number = numbers.fetch_add(1, Ordering::Relaxed);
         let begun = site.now();
         let pushed = push(&site, rng.random_range(0..site.masters()), number).await;
-        let commit = pushed.inspect_err(|error| tracing::debug!(%error, number, "a push was not acknowledged")).ok();
+        let commit = pushed
+            .inspect_err(|error| tracing::debug!(%error, number, "a push was not acknowledged"))
+            .ok();
         let outcome = if commit.is_some() { Outcome::Done(0) } else { Outcome::Unknown };
         site.record(&process, Op::Push { number, commit: commit.clone() }, outcome, begun);
-        // At once, and at a master that may be fetching it: it serves all of the revision or nothing.
+        // At once, and at a master that may be fetching it: it serves all of the revision or
+        // nothing.
         if let Some(commit) = commit
-            && let Some(found) = read(&site, rng.random_range(0..site.masters()), number, &commit).await
+            && let Some(found) =
+                read(&site, rng.random_range(0..site.masters()), number, &commit).await
         {
             site.history.note(&process, Op::ReadRevision { number, found }, 0, site.now());
         }
@@ -72,7 +77,9 @@ async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String>
     }
     let mut command = tokio::process::Command::new(Binaries::find()?.cli);
     command.args(["files", "push", "-o", "json", "--env", &environment(number)]).arg(tree.path());
-    command.env("SALTERN_SERVER", format!("unix://{}", site.socket(master).display())).kill_on_drop(true);
+    command
+        .env("SALTERN_SERVER", format!("unix://{}", site.socket(master).display()))
+        .kill_on_drop(true);
     let output = tokio::time::timeout(PUSH_WITHIN, command.output()).await??;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let pushed: Pushed = serde_json::from_slice(&output.stdout)?;
@@ -84,7 +91,10 @@ async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<V
     let mut client = site.client_of(master);
     let mut found = Vec::new();
     for file in FILES {
-        let path = format!("/v1/files/content?tree=files&environment={}&at={commit}&path={file}", environment(number));
+        let path = format!(
+            "/v1/files/content?tree=files&environment={}&at={commit}&path={file}",
+            environment(number)
+        );
         let reply = tokio::time::timeout(READ_WITHIN, client.download(&path)).await.ok()?.ok()?;
         let bytes = reply.bytes(1024, READ_WITHIN).await.ok()?;
         found.push(String::from_utf8_lossy(&bytes).trim_start_matches(file).trim().to_owned());
@@ -92,7 +102,8 @@ async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<V
     Some(found)
 }
 
-/// Reads every acknowledged revision on every master. One that is not served is not written down, and the checker misses it.
+/// Reads every acknowledged revision on every master. One that is not served is not written down,
+/// and the checker misses it.
 pub async fn read_all(load: &Load) {
     let site = &load.site;
     let end = site.now() + CATCH_UP_WITHIN;

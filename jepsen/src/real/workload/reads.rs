@@ -11,7 +11,8 @@ pub const CLIENTS: u64 = 6;
 pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::READS + number);
-    // A session each: the newest revision that it saw goes from master to master with it. What it reads otherwise is not of it.
+    // A session each: the newest revision that it saw goes from master to master with it. What it
+    // reads otherwise is not of it.
     let session = format!("session-{}", number + 1);
     let process = format!("reads-{}", number + 1);
     let mut newest = 0;
@@ -19,9 +20,13 @@ pub(super) async fn run(load: Load, number: u64) {
         let turn = site.turn().await;
         let master = rng.random_range(0..site.masters());
         match rng.random_range(0..8_u32) {
-            0..3 => drop(registers::read(&load, &process, master, ReadMode::Consistent, 0, &mut rng).await),
+            0..3 => drop(
+                registers::read(&load, &process, master, ReadMode::Consistent, 0, &mut rng).await,
+            ),
             3..6 => {
-                let seen = registers::read(&load, &session, master, ReadMode::Session, newest, &mut rng).await;
+                let seen =
+                    registers::read(&load, &session, master, ReadMode::Session, newest, &mut rng)
+                        .await;
                 newest = newest.max(seen);
             }
             6 => drop(registers::read(&load, &process, master, ReadMode::Local, 0, &mut rng).await),

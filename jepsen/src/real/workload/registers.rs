@@ -1,7 +1,8 @@
-//! Registers: replicated settings that nothing in a run depends on, one writer each, whose values rise.
+//! Registers: replicated settings that nothing in a run depends on, one writer each, whose values
+//! rise.
 //!
-//! Each write is acknowledged by whichever master took it; now and then its writer reads it back at a drawn master and hands in the
-//! revision of its acknowledgement.
+//! Each write is acknowledged by whichever master took it; now and then its writer reads it back at
+//! a drawn master and hands in the revision of its acknowledgement.
 
 use super::{Load, stream};
 use crate::real::site::{Outcome, Written};
@@ -11,7 +12,8 @@ use saltern_history::{Op, ReadMode};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
-/// The registers and their first values. Nothing is kept, expires or is replaced within a run by them.
+/// The registers and their first values. Nothing is kept, expires or is replaced within a run by
+/// them.
 pub const NAMES: [(&str, u64); 10] = [
     ("keep_jobs_seconds", 1_000_000),
     ("pending_keys_seconds", 1_000_000),
@@ -53,7 +55,8 @@ pub(super) async fn run(load: Load, number: usize) {
     }
 }
 
-/// Reads all registers at one master and writes down what was there. Gives the revision of the answer.
+/// Reads all registers at one master and writes down what was there. Gives the revision of the
+/// answer.
 pub(super) async fn read(
     load: &Load,
     process: &str,
@@ -72,7 +75,9 @@ pub(super) async fn read(
     let mut client = site.client_of(master);
     let answer = site.read(client.get::<Value>("/v1/config", &parameters)).await;
     let (outcome, stale, values) = match &answer {
-        Some(answer) => (Outcome::Done(answer.revision.0), answer.stale_ms.is_some(), values(&answer.value)),
+        Some(answer) => {
+            (Outcome::Done(answer.revision.0), answer.stale_ms.is_some(), values(&answer.value))
+        }
         None => (Outcome::Refused, false, BTreeMap::new()),
     };
     site.record(process, Op::ReadRegisters { mode, at_least, stale, values }, outcome, begun);
@@ -84,8 +89,13 @@ pub(super) async fn read(
 
 /// The registers in a master's settings.
 pub fn values(settings: &Value) -> BTreeMap<String, u64> {
-    let value = |name: &str, first: u64| settings[name].as_u64().map(|value| if value > first { value } else { 0 });
-    NAMES.iter().filter_map(|(name, first)| Some(((*name).to_owned(), value(name, *first)?))).collect()
+    let value = |name: &str, first: u64| {
+        settings[name].as_u64().map(|value| if value > first { value } else { 0 })
+    };
+    NAMES
+        .iter()
+        .filter_map(|(name, first)| Some(((*name).to_owned(), value(name, *first)?)))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Revocation against authentication: a key is rejected and accepted, and proved to masters before, meanwhile and after.
+//! Revocation against authentication: a key is rejected and accepted, and proved to masters before,
+//! meanwhile and after.
 
 use super::phantom::Phantom;
 use super::{Load, keys, stream};
@@ -22,7 +23,9 @@ pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::REVOKE + number);
     let process = format!("revoke-{}", number + 1);
-    let Ok(phantom) = load.phantoms.make(&format!("phantom-{}", number + 1), &mut rng) else { return };
+    let Ok(phantom) = load.phantoms.make(&format!("phantom-{}", number + 1), &mut rng) else {
+        return;
+    };
     let end = site.now() + ENROL_TIMEOUT;
     while enrol(&load, &phantom, &mut rng).await.is_err() {
         if site.now() > end || site.stop.is_cancelled() {
@@ -39,7 +42,8 @@ pub(super) async fn run(load: Load, number: u64) {
         }
         decision = if decision == "accept" { "reject" } else { "accept" };
         drop(turn);
-        // A master lets one key attach so many times a second (cluster/delivery/src/sessions/limits.rs).
+        // A master lets one key attach so many times a second
+        // (cluster/delivery/src/sessions/limits.rs).
         site.rest(&mut rng, 300..900).await;
     }
 }

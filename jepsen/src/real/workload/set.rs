@@ -1,5 +1,6 @@
-//! A set of keys that only grows: each key is shown once by its own minion, and a master reports its status only when it is committed.
-//! A minion that got no answer asks again, so that the outcome is known.
+//! A set of keys that only grows: each key is shown once by its own minion, and a master reports
+//! its status only when it is committed. A minion that got no answer asks again, so that the
+//! outcome is known.
 
 use super::{Load, keys, stream};
 use crate::real::site::Outcome;
@@ -26,7 +27,9 @@ pub(super) async fn run(load: Load, number: u64) {
             return;
         }
         let turn = site.turn().await;
-        let Ok(phantom) = load.phantoms.make(&format!("{process}-{count}"), &mut rng) else { return };
+        let Ok(phantom) = load.phantoms.make(&format!("{process}-{count}"), &mut rng) else {
+            return;
+        };
         let begun = site.now();
         let mut outcome = Outcome::Unknown;
         let mut master = String::new();

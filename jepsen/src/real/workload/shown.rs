@@ -1,11 +1,12 @@
-//! Evidence that each workload did its job. Totals would hide a workload that fails completely: the writers of registers alone make
-//! nine operations of ten.
+//! Evidence that each workload did its job. Totals would hide a workload that fails completely: the
+//! writers of registers alone make nine operations of ten.
 
 use super::Workload;
 use saltern_history::{Op, Operation};
 
 impl Workload {
-    /// Whether this line shows that the workload did its work: a write that was carried out, or a job whose minions returned.
+    /// Whether this line shows that the workload did its work: a write that was carried out, or a
+    /// job whose minions returned.
     fn is_shown_by(self, operation: &Operation) -> bool {
         let by = |prefix: &str| operation.process.starts_with(prefix);
         let shown = match (self, &operation.op) {
@@ -35,7 +36,8 @@ fn has_returned(op: &Op, prefix: &str) -> bool {
 
 /// Those of `workloads` that a history shows nothing of.
 pub fn missing(workloads: &[Workload], history: &[Operation]) -> Vec<Workload> {
-    let shown = |workload: Workload| history.iter().any(|operation| workload.is_shown_by(operation));
+    let shown =
+        |workload: Workload| history.iter().any(|operation| workload.is_shown_by(operation));
     workloads.iter().copied().filter(|workload| !shown(*workload)).collect()
 }
 
@@ -61,13 +63,21 @@ mod tests {
     fn shown() -> Vec<(Workload, Operation)> {
         let a = || "a".to_owned();
         let m = || "m1".to_owned();
-        let registers = Op::ReadRegisters { mode: ReadMode::Local, at_least: 0, stale: false, values: BTreeMap::new() };
+        let registers = Op::ReadRegisters {
+            mode: ReadMode::Local,
+            at_least: 0,
+            stale: false,
+            values: BTreeMap::new(),
+        };
         let decided = Op::Decide { minion: a(), decision: "accept".into(), changed: true };
         let proved = Op::Authenticate { minion: a(), master: m(), apart: false, accepted: false };
         let appended = Op::Append { round: 1, element: 1, lists: BTreeSet::new(), jid: None };
         let told = Op::Stream { master: m(), lagged: false, jobs: vec![(1, "1".into())] };
         vec![
-            (Workload::Registers, at("register-1", Op::SetRegister { register: "r".into(), value: 1 })),
+            (
+                Workload::Registers,
+                at("register-1", Op::SetRegister { register: "r".into(), value: 1 }),
+            ),
             (Workload::Reads, at("reads-1", registers)),
             (Workload::Keys, at("keys", decided)),
             (Workload::Set, at("set-1", Op::Enrol { minion: a(), master: m() })),

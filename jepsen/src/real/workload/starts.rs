@@ -1,5 +1,6 @@
-//! The oracle of starts: jobs for minions that are processes of their own, each of whose starts appends a line to a file. How often
-//! something ran is known from the disk, whatever masters and minions report. Some of the jobs run in batches, and record their ends too.
+//! The oracle of starts: jobs for minions that are processes of their own, each of whose starts
+//! appends a line to a file. How often something ran is known from the disk, whatever masters and
+//! minions report. Some of the jobs run in batches, and record their ends too.
 
 use super::{Load, jobs, stream};
 use crate::real::execution_log;
@@ -19,10 +20,12 @@ pub const CLIENTS: u64 = 2;
 /// Sizes of what a job returns, in bytes. The largest travels in several parts.
 const SIZES: [usize; 8] = [0, 0, 40, 200, 1_000, 4_000, 60_000, 300_000];
 
-/// How long a job takes after it has left its mark, in seconds: some are under way when their minion is struck.
+/// How long a job takes after it has left its mark, in seconds: some are under way when their
+/// minion is struck.
 const TAKES: [&str; 4] = ["0", "0", "0.2", "0.6"];
 
-/// The master list of a run that holds an [`execution_log`] for each batched job, named `TOKEN.SIZE`.
+/// The master list of a run that holds an [`execution_log`] for each batched job, named
+/// `TOKEN.SIZE`.
 pub const BATCH_LOGS: &str = "batches";
 
 /// The size of a batch. A job has at most two minions, so only a batch of one holds a minion back.
@@ -41,7 +44,8 @@ pub(super) async fn run(load: Load, number: u64) {
         let minions: BTreeSet<String> = load.workers.sample(&mut rng, wanted).cloned().collect();
         let size = SIZES.choose(&mut rng).copied().unwrap_or_default();
         let takes = TAKES.choose(&mut rng).copied().unwrap_or("0");
-        // A job that changes nothing is run again after a crash, instead of being reported as interrupted.
+        // A job that changes nothing is run again after a crash, instead of being reported as
+        // interrupted.
         let pure = rng.random_bool(0.2);
         let batched = minions.len() > 1 && rng.random_bool(0.5);
         let (mut job, returns) = if pure {
@@ -50,8 +54,17 @@ pub(super) async fn run(load: Load, number: u64) {
             let job = script(&site.dir, &token, size, takes, batched, &minions);
             (job, format!("{token} {}", "x".repeat(size)))
         };
-        job.batch = batched.then_some(Batch { size: BatchSize::Minions(BATCH_SIZE), wait_ms: 0, failhard: false });
-        let asked = JobAsked { pure, minions, expect: digest(&Value::String(returns)), ttl_ms: jobs::TTL_MS };
+        job.batch = batched.then_some(Batch {
+            size: BatchSize::Minions(BATCH_SIZE),
+            wait_ms: 0,
+            failhard: false,
+        });
+        let asked = JobAsked {
+            pure,
+            minions,
+            expect: digest(&Value::String(returns)),
+            ttl_ms: jobs::TTL_MS,
+        };
         if let Some(jid) = jobs::submit(&load, &process, &token, &job, asked, &mut rng).await {
             load.recent.add(jid);
             if rng.random_bool(0.3) {
@@ -64,13 +77,26 @@ pub(super) async fn run(load: Load, number: u64) {
 }
 
 /// A job that leaves its mark and returns its token with some filling.
-fn script(dir: &Path, token: &str, size: usize, takes: &str, batched: bool, minions: &BTreeSet<String>) -> Submit {
+fn script(
+    dir: &Path,
+    token: &str,
+    size: usize,
+    takes: &str,
+    batched: bool,
+    minions: &BTreeSet<String>,
+) -> Submit {
     let mark = format!("'{}'/{token}.${MEMBER_VARIABLE}", dir.join("marks").display());
     let mut work = format!("sleep {takes}");
     if batched {
-        work = execution_log::record(&dir.join(BATCH_LOGS).join(format!("{token}.{BATCH_SIZE}")), &work);
+        work = execution_log::record(
+            &dir.join(BATCH_LOGS).join(format!("{token}.{BATCH_SIZE}")),
+            &work,
+        );
     }
-    let text = format!(": {token}; echo $$ >>{mark}; {work}; printf '{token} '; head -c {size} /dev/zero | tr '\\0' x");
+    let text = format!(
+        ": {token}; echo $$ >>{mark}; {work}; printf '{token} '; \
+         head -c {size} /dev/zero | tr '\\0' x"
+    );
     jobs::of("cmd.run", text, minions)
 }
 
@@ -81,7 +107,14 @@ mod tests {
 
     #[test]
     fn a_job_names_its_submission() {
-        let job = script(Path::new("/tmp/a"), "starts-1-7", 10, "0", true, &BTreeSet::from(["minion-1".to_owned()]));
+        let job = script(
+            Path::new("/tmp/a"),
+            "starts-1-7",
+            10,
+            "0",
+            true,
+            &BTreeSet::from(["minion-1".to_owned()]),
+        );
         assert_eq!(token_of(&job.function, &job.arguments).as_deref(), Some("starts-1-7"));
     }
 }

@@ -26,7 +26,9 @@ pub(super) async fn run(load: Load) {
                 let job = jobs::of("test.echo", token.clone(), &all);
                 let expect = digest(&Value::String(token.clone()));
                 let asked = JobAsked { pure: true, minions: all, expect, ttl_ms: jobs::TTL_MS };
-                if let Some(jid) = jobs::submit(&load, "storms", &token, &job, asked, &mut rng).await {
+                if let Some(jid) =
+                    jobs::submit(&load, "storms", &token, &job, asked, &mut rng).await
+                {
                     load.recent.add(jid);
                 }
             }

@@ -1,10 +1,11 @@
 //! Many runs in figures: one line of JSON a run, and the tables that they come to.
 //!
-//! A run's line is what `saltern-jepsen real` printed, with what judging its history again adds under `judged`: gaps as lists, so
-//! that percentiles are taken over all runs and never of percentiles.
+//! A run's line is what `saltern-jepsen real` printed, with what judging its history again adds
+//! under `judged`: gaps as lists, so that percentiles are taken over all runs and never of
+//! percentiles.
 //!
-//! **It refuses** to add up what it does not know: a run without a verdict, or one whose verdicts differ, counts as unknown, and a log
-//! without its last line as broken.
+//! **It refuses** to add up what it does not know: a run without a verdict, or one whose verdicts
+//! differ, counts as unknown, and a log without its last line as broken.
 
 use super::limits::{Figures, Limit, limits};
 use crate::check::availability::{Availability, measure};
@@ -129,7 +130,8 @@ impl Row {
 pub struct Results {
     runs: Vec<Row>,
     skipped: Vec<String>,
-    /// Seeds of the simulation: operations, simulated seconds, violations. One that did not come to its end broke something.
+    /// Seeds of the simulation: operations, simulated seconds, violations. One that did not come to
+    /// its end broke something.
     seeds: BTreeMap<u64, [u64; 3]>,
     /// Logs of the simulation that end before their last line: the remaining seeds have no result.
     unfinished: u64,
@@ -147,8 +149,10 @@ impl Results {
         }
         let judged: Option<Judged> =
             line.get("judged").map(|judged| serde_json::from_value(judged.clone())).transpose()?;
-        let verdicts: BTreeSet<&str> =
-            text(&line, "verdict").into_iter().chain(judged.as_ref().map(|judged| judged.verdict.as_str())).collect();
+        let verdicts: BTreeSet<&str> = text(&line, "verdict")
+            .into_iter()
+            .chain(judged.as_ref().map(|judged| judged.verdict.as_str()))
+            .collect();
         let verdict = match verdicts.into_iter().collect::<Vec<_>>().as_slice() {
             [one] => (*one).to_owned(),
             some if some.contains(&"fail") => "fail".into(),
@@ -160,15 +164,18 @@ impl Results {
         Ok(())
     }
 
-    /// Adds what `saltern-sim run` printed: a line a seed, and one at the end that says how many there were.
+    /// Adds what `saltern-sim run` printed: a line a seed, and one at the end that says how many
+    /// there were.
     pub fn add_simulation(&mut self, log: &str) {
-        let is_last = |line: &str| line.contains(" seeds, ") && line.ends_with("of them broke something");
+        let is_last =
+            |line: &str| line.contains(" seeds, ") && line.ends_with("of them broke something");
         self.unfinished += u64::from(!log.lines().any(is_last));
         for line in log.lines() {
             let Some(rest) = line.strip_prefix("seed ") else { continue };
             let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
             let Ok(seed) = rest[..digits].parse() else { continue };
-            let words: Vec<&str> = rest.split([' ', ',', ':']).filter(|word| !word.is_empty()).collect();
+            let words: Vec<&str> =
+                rest.split([' ', ',', ':']).filter(|word| !word.is_empty()).collect();
             let before = |word: &str| {
                 let place = words.iter().position(|found| *found == word)?;
                 words.get(place.checked_sub(1)?)?.parse::<u64>().ok()
@@ -184,7 +191,8 @@ impl Results {
         for line in log.lines() {
             let name = line.strip_prefix("| planted: ").and_then(|rest| rest.split_once(" |"));
             if let Some((name, rest)) = name {
-                self.hunted.insert(name.to_owned(), (line.to_owned(), rest.starts_with(" caught by")));
+                self.hunted
+                    .insert(name.to_owned(), (line.to_owned(), rest.starts_with(" caught by")));
             }
         }
     }
@@ -198,14 +206,23 @@ impl Results {
         self.is_unbroken() && limits(&self.figures()).iter().all(Limit::is_kept)
     }
 
-    /// Whether there were runs, none was skipped, every one that was not planted passed, and every planted bug was found.
+    /// Whether there were runs, none was skipped, every one that was not planted passed, and every
+    /// planted bug was found.
     pub fn is_unbroken(&self) -> bool {
-        let seeds = self.unfinished == 0 && self.seeds.values().all(|[_, _, violations]| *violations == 0);
+        let seeds =
+            self.unfinished == 0 && self.seeds.values().all(|[_, _, violations]| *violations == 0);
         let real = self.planted();
-        let hunted = self.hunted.iter().all(|(name, (_, caught))| *caught || real.contains_key(name.as_str()));
-        let found = hunted && real.iter().all(|(name, row)| row.is_some() || self.is_hunted_down(name));
+        let hunted = self
+            .hunted
+            .iter()
+            .all(|(name, (_, caught))| *caught || real.contains_key(name.as_str()));
+        let found =
+            hunted && real.iter().all(|(name, row)| row.is_some() || self.is_hunted_down(name));
         let any = !self.runs.is_empty() || !self.seeds.is_empty();
-        any && self.skipped.is_empty() && seeds && found && self.honest().all(|row| row.verdict == "pass")
+        any && self.skipped.is_empty()
+            && seeds
+            && found
+            && self.honest().all(|row| row.verdict == "pass")
     }
 
     /// The figures that there are limits for: the one place that says what is held against them.
@@ -213,18 +230,26 @@ impl Results {
         let availability = self.availability();
         let sum = |name: &str| self.honest().map(|row| number(&row.line, name)).sum::<u64>();
         let mixes = |power| -> BTreeSet<&str> {
-            self.honest().filter(|row| row.has_power_loss() == power).map(|row| row.mix.as_str()).collect()
+            self.honest()
+                .filter(|row| row.has_power_loss() == power)
+                .map(|row| row.mix.as_str())
+                .collect()
         };
         let real = self.planted();
-        let is_caught = |name: &str| self.is_hunted_down(name) || real.get(name).is_some_and(Option::is_some);
+        let is_caught =
+            |name: &str| self.is_hunted_down(name) || real.get(name).is_some_and(Option::is_some);
         Figures {
             seeds: self.seeds.len() as u64,
             operations: sum("operations"),
             failovers: availability.failover_gaps_ms.len() as u64,
             power_cycles: sum("power_cycles"),
             mixes: mixes(true).intersection(&mixes(false)).count() as u64,
-            planted: [ALL.iter().filter(|(_, name)| is_caught(name)).count() as u64, ALL.len() as u64],
-            // Of all faults only the death of one process counts: a slow or distant master may stay in use for longer.
+            planted: [
+                ALL.iter().filter(|(_, name)| is_caught(name)).count() as u64,
+                ALL.len() as u64,
+            ],
+            // Of all faults only the death of one process counts: a slow or distant master may stay
+            // in use for longer.
             leader_kills_ms: availability.leader_killed_write_gaps_ms,
             minions_ms: availability.master_killed_minion_gaps_ms,
             whole_cluster_ms: availability.whole_cluster_ms,
@@ -267,8 +292,17 @@ impl Results {
         writeln!(f, "| volume | |\n|---|---:|")?;
         writeln!(f, "| runs on real processes | {} |", self.honest().count())?;
         writeln!(f, "| seconds under load | {} |", sum("seconds"))?;
-        writeln!(f, "| operations, of which carried out | {}, {} |", sum("operations"), sum("carried_out"))?;
-        writeln!(f, "| changes of the leader, of which its leader was struck | {}, {struck} |", sum("failovers"))?;
+        writeln!(
+            f,
+            "| operations, of which carried out | {}, {} |",
+            sum("operations"),
+            sum("carried_out")
+        )?;
+        writeln!(
+            f,
+            "| changes of the leader, of which its leader was struck | {}, {struck} |",
+            sum("failovers")
+        )?;
         writeln!(f, "| power cycles of a disk | {} |", sum("power_cycles"))?;
         let of_seeds = |place: usize| self.seeds.values().map(|seed| seed[place]).sum::<u64>();
         writeln!(f, "| simulated seeds | {} |", self.seeds.len())?;
@@ -277,7 +311,11 @@ impl Results {
     }
 
     fn mixes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "| mix | power loss | seed | operations | carried out | failovers | power cycles | verdict |")?;
+        writeln!(
+            f,
+            "| mix | power loss | seed | operations | carried out | failovers | power cycles | \
+             verdict |"
+        )?;
         writeln!(f, "|---|---|---:|---:|---:|---:|---:|---|")?;
         for row in self.honest() {
             let of = |name: &str| number(&row.line, name);
@@ -306,10 +344,16 @@ impl Results {
             }
         }
         let availability = self.availability();
-        writeln!(f, "| fault | made | observed | write gap p50 / p99 / longest | minion gap p50 / p99 / longest |")?;
+        writeln!(
+            f,
+            "| fault | made | observed | write gap p50 / p99 / longest | \
+             minion gap p50 / p99 / longest |"
+        )?;
         writeln!(f, "|---|---:|---:|---:|---:|")?;
         for (kind, [made, seen]) in faults {
-            let gap = |gaps: &BTreeMap<String, Vec<u64>>| cell(gaps.get(kind).and_then(|gaps| Spread::of(gaps)));
+            let gap = |gaps: &BTreeMap<String, Vec<u64>>| {
+                cell(gaps.get(kind).and_then(|gaps| Spread::of(gaps)))
+            };
             let writes = gap(&availability.write_gaps_ms);
             let minions = gap(&availability.minion_gaps_ms);
             writeln!(f, "| {kind} | {made} | {seen} | {writes} | {minions} |")?;
@@ -322,11 +366,19 @@ impl Results {
         writeln!(f, "| what | asked | measured | kept |\n|---|---|---|---|")?;
         limits.iter().try_for_each(|limit| writeln!(f, "{limit}"))?;
         if self.unfinished > 0 {
-            writeln!(f, "\nLogs of the simulation that end before their last line: {}.", self.unfinished)?;
+            writeln!(
+                f,
+                "\nLogs of the simulation that end before their last line: {}.",
+                self.unfinished
+            )?;
         }
         let missing = limits.iter().filter(|limit| !limit.is_measured()).count();
         if missing > 0 {
-            writeln!(f, "\nThis campaign is not whole: {missing} of {} were not measured.", limits.len())?;
+            writeln!(
+                f,
+                "\nThis campaign is not whole: {missing} of {} were not measured.",
+                limits.len()
+            )?;
         }
         Ok(())
     }
@@ -335,7 +387,10 @@ impl Results {
         let availability = self.availability();
         let minions: Vec<u64> = availability.minion_gaps_ms.values().flatten().copied().collect();
         let left: u64 = availability.minions_left.values().sum();
-        writeln!(f, "| gap | measured | p50 | p90 | p99 | longest |\n|---|---:|---:|---:|---:|---:|")?;
+        writeln!(
+            f,
+            "| gap | measured | p50 | p90 | p99 | longest |\n|---|---:|---:|---:|---:|---:|"
+        )?;
         let mut row = |name: &str, gaps: &[u64]| match Spread::of(gaps) {
             Some(Spread { count, p50, p90, p99, max }) => {
                 writeln!(f, "| {name} | {count} | {p50} ms | {p90} ms | {p99} ms | {max} ms |")
@@ -345,7 +400,11 @@ impl Results {
         row("writes, after the leader was struck and replaced", &availability.failover_gaps_ms)?;
         row("minions, after their master was struck", &minions)?;
         row("first write after all masters were back", &availability.whole_cluster_ms)?;
-        writeln!(f, "\nMinions that were struck with their master and worked through none until the end: {left}.")
+        writeln!(
+            f,
+            "\nMinions that were struck with their master and worked through none until the end: \
+             {left}."
+        )
     }
 
     fn bugs(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -359,11 +418,17 @@ impl Results {
                 continue;
             };
             let took = row.line.get("took_s").and_then(Value::as_f64).unwrap_or_default();
-            let first = row.line.get("first_violations").and_then(|all| all.get(0)).and_then(Value::as_str);
-            let first: String = first.unwrap_or_default().replace('|', "/").chars().take(LETTERS_MAX).collect();
+            let first =
+                row.line.get("first_violations").and_then(|all| all.get(0)).and_then(Value::as_str);
+            let first: String =
+                first.unwrap_or_default().replace('|', "/").chars().take(LETTERS_MAX).collect();
             let mix = &row.mix;
             let seed = number(&row.line, "seed");
-            writeln!(f, "| planted: {name} | caught by real, mix `{mix}`, seed {seed}: {first} | after {took:.0} s |")?;
+            writeln!(
+                f,
+                "| planted: {name} | caught by real, mix `{mix}`, seed {seed}: {first} | \
+                 after {took:.0} s |"
+            )?;
         }
         Ok(())
     }

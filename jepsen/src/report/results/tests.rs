@@ -2,18 +2,33 @@
 
 use super::*;
 
-const GOOD: &str = "seed 4: 1 operations in 1 simulated seconds, 0 violations\n1 seeds, 0 of them broke something\n";
+const GOOD: &str = "seed 4: 1 operations in 1 simulated seconds, 0 violations\n\
+                    1 seeds, 0 of them broke something\n";
 
 fn strike(begun_ns: u64) -> Operation {
     let victims = BTreeSet::from(["m1".to_owned()]);
     let op = Op::Strike { strike: "kill m1".into(), victims };
-    Operation { process: "nemesis".into(), op, ok: true, revision: 0, begun_ns, ended_ns: begun_ns as i64 + 1 }
+    Operation {
+        process: "nemesis".into(),
+        op,
+        ok: true,
+        revision: 0,
+        begun_ns,
+        ended_ns: begun_ns as i64 + 1,
+    }
 }
 
 fn write(at_ms: u64) -> Operation {
     let op = Op::SetRegister { register: "r".into(), value: at_ms };
     let begun_ns = at_ms * 1_000_000;
-    Operation { process: "w".into(), op, ok: true, revision: at_ms, begun_ns, ended_ns: begun_ns as i64 }
+    Operation {
+        process: "w".into(),
+        op,
+        ok: true,
+        revision: at_ms,
+        begun_ns,
+        ended_ns: begun_ns as i64,
+    }
 }
 
 fn said(mix: &str, planted: Option<&str>, verdict: &str) -> Value {
@@ -31,8 +46,11 @@ fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
         results.add_run(&line).expect("a line");
     }
     let logs = [
-        "seed 1: 30 operations in 40 simulated seconds, 0 violations\nnoise\n1 seeds, 0 of them broke something",
-        "seed 2 (5 masters, 9 minions): 5 operations in 6 simulated seconds, 0 violations\n25 seeds, 0 of them broke something",
+        "seed 1: 30 operations in 40 simulated seconds, 0 violations\n\
+         noise\n\
+         1 seeds, 0 of them broke something",
+        "seed 2 (5 masters, 9 minions): 5 operations in 6 simulated seconds, 0 violations\n\
+         25 seeds, 0 of them broke something",
     ];
     logs.iter().for_each(|log| results.add_simulation(log));
     assert!(results.is_unbroken());
@@ -57,11 +75,16 @@ fn a_verdict_is_the_worse_of_two_and_a_planted_bug_that_passes_is_not_caught() {
     results.add_run(&summary(&said("kills", None, "pass"), &[], &empty)).expect("a line");
     assert!(!results.is_unbroken() && results.to_string().contains("| unknown |"));
     let mut results = Results::default();
-    results.add_run(&said("kills", Some("vote-not-persisted"), "pass").to_string()).expect("a line");
+    results
+        .add_run(&said("kills", Some("vote-not-persisted"), "pass").to_string())
+        .expect("a line");
     assert!(!results.is_unbroken() && results.to_string().contains("not caught on real processes"));
-    results.add_run(&said("pauses", Some("vote-not-persisted"), "fail").to_string()).expect("a line");
+    results
+        .add_run(&said("pauses", Some("vote-not-persisted"), "fail").to_string())
+        .expect("a line");
     assert!(results.is_unbroken(), "{results}");
-    let row = "| planted: vote-not-persisted | caught by real, mix `pauses`, seed 7: a / b | after 12 s |";
+    let row = "| planted: vote-not-persisted | caught by real, mix `pauses`, seed 7: a / b | \
+               after 12 s |";
     assert!(results.to_string().contains(row), "{results}");
     assert!(!Results::default().is_unbroken(), "nothing was run");
 }
@@ -79,10 +102,14 @@ fn what_this_machine_may_not_do_is_no_pass() {
 fn seeds_that_end_early_and_bugs_that_are_not_caught_do_not_hold() {
     let mut results = Results::default();
     results.add_simulation("seed 4, after 3s: a master ended");
-    assert!(!results.is_unbroken() && results.to_string().contains("| violations in simulations | 1 |"));
+    assert!(
+        !results.is_unbroken() && results.to_string().contains("| violations in simulations | 1 |")
+    );
     let mut results = Results::default();
     results.add_simulation(GOOD);
-    results.add_planted("| planted: a-bug | caught by simulation `power`, seed 1: x | after 2 runs |\nnoise");
+    results.add_planted(
+        "| planted: a-bug | caught by simulation `power`, seed 1: x | after 2 runs |\nnoise",
+    );
     assert!(results.is_unbroken() && results.to_string().contains("caught by simulation `power`"));
     results.add_planted("| planted: another | not caught by simulation `power` | after 60 runs |");
     assert!(!results.is_unbroken());
@@ -91,22 +118,33 @@ fn seeds_that_end_early_and_bugs_that_are_not_caught_do_not_hold() {
 #[test]
 fn a_log_that_ends_early_is_no_good_log() {
     let mut results = Results::default();
-    results.add_simulation("seed 4: 1 operations in 1 simulated seconds, 0 violations\nthread 'x' panicked at y");
+    results.add_simulation(
+        "seed 4: 1 operations in 1 simulated seconds, 0 violations\nthread 'x' panicked at y",
+    );
     assert!(!results.is_unbroken(), "seed 5 has no result");
     assert!(results.to_string().contains("end before their last line: 1."), "{results}");
 }
 
-/// Twenty leaders die a second after each other, and all masters lose their power at last. A client writes ten times a second.
+/// Twenty leaders die a second after each other, and all masters lose their power at last. A client
+/// writes ten times a second.
 fn eventful() -> Vec<Operation> {
-    let at = |op, ms: u64| Operation { op, begun_ns: ms * 1_000_000, ended_ns: ms as i64 * 1_000_000, ..strike(0) };
+    let at = |op, ms: u64| Operation {
+        op,
+        begun_ns: ms * 1_000_000,
+        ended_ns: ms as i64 * 1_000_000,
+        ..strike(0)
+    };
     let struck = |words: &str, victims: &[&str]| {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
         Op::Strike { strike: words.into(), victims }
     };
     let leads = |master: &str, term| Op::Leads { master: master.into(), term };
-    let works = |master: Option<&str>| Op::Works { minion: "w".into(), master: master.map(str::to_owned) };
+    let works =
+        |master: Option<&str>| Op::Works { minion: "w".into(), master: master.map(str::to_owned) };
     let mut history: Vec<Operation> = (1..=600).map(|step| write(step * 100)).collect();
-    for (number, (master, other)) in (1..=20_u64).zip([("m1", "m2"), ("m2", "m1")].into_iter().cycle()) {
+    for (number, (master, other)) in
+        (1..=20_u64).zip([("m1", "m2"), ("m2", "m1")].into_iter().cycle())
+    {
         let begun = number * 1_000;
         history.push(at(leads(master, number * 2), begun));
         history.push(at(works(Some(master)), begun));
@@ -131,10 +169,15 @@ fn a_campaign_holds_when_it_has_shown_everything() {
         results.add_simulation(&GOOD.replace("seed 4", &format!("seed {seed}")));
     }
     for (_, name) in ALL {
-        results.add_planted(&format!("| planted: {name} | caught by simulation `power`, seed 1: x | after 2 runs |"));
+        results.add_planted(&format!(
+            "| planted: {name} | caught by simulation `power`, seed 1: x | after 2 runs |"
+        ));
     }
     assert!(results.is_unbroken() && !results.holds(), "nothing ran on real processes");
-    assert!(results.to_string().contains("This campaign is not whole: 7 of 9 were not measured."), "{results}");
+    assert!(
+        results.to_string().contains("This campaign is not whole: 7 of 9 were not measured."),
+        "{results}"
+    );
     let history = eventful();
     for mix in 0..12 {
         for power in [false, true] {

@@ -1,5 +1,5 @@
-//! The operators' API of real masters: it matches its document, a token grants its rights and no more, actions are audited, and a
-//! stream of events resumes at another master where it broke off.
+//! The operators' API of real masters: it matches its document, a token grants its rights and no
+//! more, actions are audited, and a stream of events resumes at another master where it broke off.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, eventually, said};
@@ -16,7 +16,8 @@ use std::time::Duration;
 /// How long anything may take on a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Cases per fuzzed operation, always the same ones: a chance finding should not fail an unrelated change.
+/// Cases per fuzzed operation, always the same ones: a chance finding should not fail an unrelated
+/// change.
 const CASES: &str = "3";
 
 /// Operations that would end the master, keep a connection for ever, or change who the masters are.
@@ -45,7 +46,8 @@ impl Drop for Running {
 /// Where `ops/setup --tests` puts Python's tools.
 fn schemathesis() -> Option<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from)?;
-    let cache = std::env::var_os("XDG_CACHE_HOME").map_or_else(|| home.join(".cache"), PathBuf::from);
+    let cache =
+        std::env::var_os("XDG_CACHE_HOME").map_or_else(|| home.join(".cache"), PathBuf::from);
     Some(cache.join("saltern/python/bin/st"))
 }
 
@@ -55,9 +57,17 @@ fn address(world: &World, number: usize) -> String {
 }
 
 /// `saltern` over HTTPS with this token.
-pub fn saltern(world: &World, number: usize, token: &str, arguments: &[&str]) -> anyhow::Result<Output> {
+pub fn saltern(
+    world: &World,
+    number: usize,
+    token: &str,
+    arguments: &[&str],
+) -> anyhow::Result<Output> {
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
-    command.args(arguments).env("SALTERN_SERVER", address(world, number)).env("SALTERN_TOKEN", token);
+    command
+        .args(arguments)
+        .env("SALTERN_SERVER", address(world, number))
+        .env("SALTERN_TOKEN", token);
     command.env("SALTERN_CA_FINGERPRINT", &world.cluster.ca_fingerprint).env("NO_COLOR", "1");
     Ok(command.output()?)
 }
@@ -73,14 +83,23 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
     let world = World::up(1, 1).await?;
     let job = jobs::for_all("test.ping", &[]);
     jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
-    let bootstrap = std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
+    let bootstrap =
+        std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
     let server = address(&world, 0);
     // A deadline of a millisecond is answered by what it comes to: 503, the outcome is unknown.
-    let allowed = "[checks]\nnot_a_server_error.expected-statuses = [\"2xx\", \"3xx\", \"4xx\", 503]\n";
+    let allowed =
+        "[checks]\nnot_a_server_error.expected-statuses = [\"2xx\", \"3xx\", \"4xx\", 503]\n";
     std::fs::write(world.dir.path().join("schemathesis.toml"), allowed)?;
     let mut command = Command::new(&tool);
     command.current_dir(world.dir.path()).env("NO_COLOR", "1");
-    command.args(["run", &format!("{server}/v1/openapi.json"), "--tls-verify", "false", "--url", &server]);
+    command.args([
+        "run",
+        &format!("{server}/v1/openapi.json"),
+        "--tls-verify",
+        "false",
+        "--url",
+        &server,
+    ]);
     command.args([
         "-H",
         &format!("Authorization: Bearer {}", bootstrap.trim()),
@@ -89,10 +108,26 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
         "--seed",
         "1",
     ]);
-    // One worker: Python up to 3.11 gets its own bookkeeping wrong where two threads parse (cpython issue 106905).
-    command.args(["--phases", "examples,coverage,fuzzing", "--workers", "1", "--request-timeout", "60"]);
-    command.args(["--warnings", "off", "--suppress-health-check", "all", "--generation-database", "none"]);
-    let checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
+    // One worker: Python up to 3.11 gets its own bookkeeping wrong where two threads parse (cpython
+    // issue 106905).
+    command.args([
+        "--phases",
+        "examples,coverage,fuzzing",
+        "--workers",
+        "1",
+        "--request-timeout",
+        "60",
+    ]);
+    command.args([
+        "--warnings",
+        "off",
+        "--suppress-health-check",
+        "all",
+        "--generation-database",
+        "none",
+    ]);
+    let checks = "not_a_server_error,status_code_conformance,content_type_conformance,\
+                  response_schema_conformance";
     command.args(["--checks", checks, "--continue-on-failure"]);
     for operation in NOT_TRIED {
         command.args(["--exclude-operation-id", operation]);
@@ -136,7 +171,10 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     ] {
         let output = saltern(&world, number, token, arguments)?;
         let told = said(&output);
-        ensure!(output.status.code() == Some(exit) && told.contains(words), "{arguments:?}: {told}");
+        ensure!(
+            output.status.code() == Some(exit) && told.contains(words),
+            "{arguments:?}: {told}"
+        );
     }
     // A watch ends when its token is no longer valid.
     let told = world.dir.path().join("told");
@@ -161,7 +199,9 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     ensure!(revoked.status.success(), "{}", said(&revoked));
     for number in 0..3 {
         let refused = async {
-            while saltern(&world, number, &ci, &["run", "minion-1", "test.ping"])?.status.code() != Some(77) {
+            while saltern(&world, number, &ci, &["run", "minion-1", "test.ping"])?.status.code()
+                != Some(77)
+            {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             anyhow::Ok(())
@@ -177,10 +217,14 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
             }
         }
     };
-    assert_eq!(tokio::time::timeout(PATIENCE, ended).await.context("the stream ends with its token")??, Some(77));
+    assert_eq!(
+        tokio::time::timeout(PATIENCE, ended).await.context("the stream ends with its token")??,
+        Some(77)
+    );
     let listed = world.saltern(&[1], &["audit", "-o", "ndjson", "--limit", "1000"])?;
     ensure!(listed.status.success(), "{}", said(&listed));
-    let entries: Vec<Value> = text(&listed).lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    let entries: Vec<Value> =
+        text(&listed).lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let found = |actor: &str, action: &str, outcome: &str| {
         let fits = |entry: &&Value| {
             let told = entry["outcome"].as_str().unwrap_or_default();
@@ -206,14 +250,16 @@ fn watched(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
     let parse = |line: &str| {
         let event: Value = serde_json::from_str(line)?;
-        let number = |name: &str| event[name].as_u64().with_context(|| format!("no {name} in {line}"));
+        let number =
+            |name: &str| event[name].as_u64().with_context(|| format!("no {name} in {line}"));
         let tag = event["tag"].as_str().context("no tag")?.to_owned();
         Ok(((number("revision")?, number("position")?), tag))
     };
     whole.lines().map(parse).collect()
 }
 
-/// Submits a job at one of the masters that stay, as often as it takes while another one is elected.
+/// Submits a job at one of the masters that stay, as often as it takes while another one is
+/// elected.
 async fn submitted(world: &World, job: &Submit) -> anyhow::Result<JobId> {
     let submitting = async {
         loop {
@@ -240,10 +286,17 @@ async fn wait_for(file: &Path, tag: &str) -> anyhow::Result<()> {
 async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
     let told = world.dir.path().join("events");
-    let sockets: Vec<String> =
-        world.cluster.fleet.masters.iter().map(|master| format!("unix://{}", master.socket().display())).collect();
+    let sockets: Vec<String> = world
+        .cluster
+        .fleet
+        .masters
+        .iter()
+        .map(|master| format!("unix://{}", master.socket().display()))
+        .collect();
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
-    command.args(["event", "watch", "--tag", "salt/job/*", "-o", "ndjson"]).env("SALTERN_SERVER", sockets.join(","));
+    command
+        .args(["event", "watch", "--tag", "salt/job/*", "-o", "ndjson"])
+        .env("SALTERN_SERVER", sockets.join(","));
     command.stdout(std::fs::File::create(&told)?).stderr(Stdio::null()).stdin(Stdio::null());
     let mut watcher = Running(command.spawn()?);
     let job = jobs::for_all("test.ping", &[]);
@@ -253,7 +306,8 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
         ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
         early.push(submitted(&world, &job).await?);
         let events = watched(&told)?;
-        let is_told = |jid: &JobId| events.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new")));
+        let is_told =
+            |jid: &JobId| events.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new")));
         early.iter().copied().find(is_told).context("the watcher hears of no job")
     })
     .await?;
@@ -274,7 +328,10 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
     }
     ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
     let events = watched(&told)?;
-    ensure!(events.windows(2).all(|pair| pair[0].0 < pair[1].0), "out of order, or twice: {events:?}");
+    ensure!(
+        events.windows(2).all(|pair| pair[0].0 < pair[1].0),
+        "out of order, or twice: {events:?}"
+    );
     ensure!(!events.iter().any(|(_, tag)| tag == "salt/gap"), "a gap where none has to be");
     let mut count: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, tag) in &events {
@@ -289,15 +346,32 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
     // A client that comes later reads the same, from where it likes, at any master that is left.
     let ((revision, position), tag) = events.iter().rev().nth(20).context("many events")?;
     let from = format!("{revision}.{position}");
-    let expect: Vec<String> = events.iter().rev().take(20).rev().map(|(_, tag)| tag.clone()).collect();
+    let expect: Vec<String> =
+        events.iter().rev().take(20).rev().map(|(_, tag)| tag.clone()).collect();
     for number in [1, 2] {
         let again = world.saltern(
             &[number],
-            &["event", "watch", "--from", &from, "--tag", "salt/job/*", "--count", "20", "-o", "ndjson"],
+            &[
+                "event",
+                "watch",
+                "--from",
+                &from,
+                "--tag",
+                "salt/job/*",
+                "--count",
+                "20",
+                "-o",
+                "ndjson",
+            ],
         )?;
         let tags: Vec<String> = text(&again)
             .lines()
-            .map(|line| Ok(serde_json::from_str::<Value>(line)?["tag"].as_str().context("a tag")?.to_owned()))
+            .map(|line| {
+                Ok(serde_json::from_str::<Value>(line)?["tag"]
+                    .as_str()
+                    .context("a tag")?
+                    .to_owned())
+            })
             .collect::<anyhow::Result<_>>()?;
         assert_eq!(tags, expect, "behind {from} ({tag}) at master {}", number + 1);
     }

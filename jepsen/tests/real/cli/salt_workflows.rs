@@ -18,12 +18,19 @@ fn lives(name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -> anyhow::Result<()> {
+async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -> anyhow::Result<()>
+{
     let world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
-    shell.run("salt minion-1 cmd.run 'nohup sleep 300 >/dev/null 2>&1 & echo $! > left' cwd=$LAB")?;
-    shell.run("salt minion-1 cmd.run_bg 'exec sleep 300' | tail -1 | tr -d ' ' > $LAB/background")?;
-    shell.says("salt minion-1 cmd.run_bg true timeout=1", 1, &["in the background has no stdin and no timeout"])?;
+    shell
+        .run("salt minion-1 cmd.run 'nohup sleep 300 >/dev/null 2>&1 & echo $! > left' cwd=$LAB")?;
+    shell
+        .run("salt minion-1 cmd.run_bg 'exec sleep 300' | tail -1 | tr -d ' ' > $LAB/background")?;
+    shell.says(
+        "salt minion-1 cmd.run_bg true timeout=1",
+        1,
+        &["in the background has no stdin and no timeout"],
+    )?;
 
     let script = r#"'env -i timeout 300 sleep 300 & echo $! > child; setsid sh -c "echo \$\$ > daemon; exec sleep 300" >/dev/null 2>&1 & wait' cwd=$LAB"#;
     let ended_as_told = |told: String| {
@@ -31,23 +38,37 @@ async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -
         shell.until(&format!("! {}", lives("child")))?;
         shell.run(&format!("{} && kill $(cat $LAB/daemon) && rm $LAB/daemon", lives("daemon")))
     };
-    ended_as_told(shell.says(&format!("salt minion-1 cmd.run {script} timeout=4"), 1, &["Timed out", "run on"])?)?;
+    ended_as_told(shell.says(
+        &format!("salt minion-1 cmd.run {script} timeout=4"),
+        1,
+        &["Timed out", "run on"],
+    )?)?;
     let jid = shell.start(&format!("minion-1 cmd.run {script}"))?;
     shell.until("test -s $LAB/daemon")?;
     shell.says(&format!("salt minion-1 saltutil.find_job jid={jid}"), 0, &["cmd.run"])?;
     shell.says(&format!("salt minion-1 saltutil.kill_job {jid}"), 0, &["Signal 15"])?;
-    ended_as_told(shell.until(&format!("salt-run jobs.lookup_jid {jid} | grep 'ended by saltutil.kill_job'"))?)?;
-    shell.run(&format!("{} && {} && kill $(cat $LAB/left $LAB/background)", lives("left"), lives("background")))?;
+    ended_as_told(
+        shell.until(&format!(
+            "salt-run jobs.lookup_jid {jid} | grep 'ended by saltutil.kill_job'"
+        ))?,
+    )?;
+    shell.run(&format!(
+        "{} && {} && kill $(cat $LAB/left $LAB/background)",
+        lives("left"),
+        lives("background")
+    ))?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call() -> anyhow::Result<()> {
+async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call()
+-> anyhow::Result<()> {
     let world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
     let home = shell.run("getent passwd $(id -u) | cut -d: -f6")?;
     for salt in ["salt minion-1", "cd /; umask 077; HOME= LC_ALL=C.UTF-8 salt-call"] {
-        let says = |words: &str, code, part: &str| shell.says(&format!("{salt} {words}"), code, &[part]);
+        let says =
+            |words: &str, code, part: &str| shell.says(&format!("{salt} {words}"), code, &[part]);
         // The agent has the variables of this test.
         says(
             "cmd.run 'echo $(umask) $PWD $HOME $LC_MESSAGES $LC_ALL$CARGO_PKG_NAME.'",
@@ -64,7 +85,11 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
         says("cmd.retcode '[ -d /nowhere ]'", 1, "    1")?;
         says("test.arg a=1 a=2", 64, "is given twice; name it once")?;
         says("test.versions_report", 0, "kernel: Linux")?;
-        says("cmd.run id runas=no-such-user", 1, "is not available: name one that `getent passwd` knows")?;
+        says(
+            "cmd.run id runas=no-such-user",
+            1,
+            "is not available: name one that `getent passwd` knows",
+        )?;
         says("cmd.run name='echo id'", 1, "it has no parameter")?;
         says("cmd.run id cwd=/nowhere", 1, "/nowhere")?;
         says("cmd.run id umask=9", 1, "umask has to be octal")?;
@@ -76,7 +101,8 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
             (1, "runuser")
         };
         says(
-            "cmd.run 'echo $(id -un) $(id -Gn) $USER $(umask) $A >/dev/stderr' runas=nobody group=daemon 'env={A: a}'",
+            "cmd.run 'echo $(id -un) $(id -Gn) $USER $(umask) $A >/dev/stderr' runas=nobody \
+             group=daemon 'env={A: a}'",
             code,
             part,
         )?;
@@ -90,9 +116,12 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
     let shell = Shell::of(&world)?;
     let mut client = world.cluster.client(0);
     let token = shell.run("saltern token create page --role admin")?;
-    let cookie =
-        between(&ask(&world, "POST /ui/login HTTP/1.1", &format!("token={token}")).await?, "set-cookie: ", ";")?
-            .to_owned();
+    let cookie = between(
+        &ask(&world, "POST /ui/login HTTP/1.1", &format!("token={token}")).await?,
+        "set-cookie: ",
+        ";",
+    )?
+    .to_owned();
     let page = ask(&world, &format!("GET /ui/run HTTP/1.1\r\nCookie: {cookie}"), "").await?;
     let form_key = between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
 
@@ -117,19 +146,31 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
             continue;
         }
         for (line, pointer) in [
-            (r#"saltern run -t 120 -o json minion-1 test.echo -- "$1""#, "/returns/minion-1/return"),
+            (
+                r#"saltern run -t 120 -o json minion-1 test.echo -- "$1""#,
+                "/returns/minion-1/return",
+            ),
             (r#"salt --out=json minion-1 test.echo -- "$1""#, "/minion-1"),
             (r#"salt-call --out=json test.echo -- "$1""#, "/local"),
         ] {
-            let document: Value =
-                serde_json::from_str(&judge(line, &shell.command(line).arg(&text).output()?, 0, &[])?)?;
+            let document: Value = serde_json::from_str(&judge(
+                line,
+                &shell.command(line).arg(&text).output()?,
+                0,
+                &[],
+            )?)?;
             assert_eq!(document.pointer(pointer), Some(&json!(text)), "{line}");
         }
         let typed = query(&[("form_key", form_key), ("arguments", &text.replace('\n', "\r\n"))]);
-        let form = format!("{typed}&target=minion-1&function=test.echo&split=none&request={number:032}");
-        let posted = ask(&world, &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"), &form).await?;
-        let by_api =
-            jobs::submit(&mut client, &Submit { raw_arguments: vec![text.clone()], ..jobs::for_all("test.echo", &[]) }).await?;
+        let form =
+            format!("{typed}&target=minion-1&function=test.echo&split=none&request={number:032}");
+        let posted =
+            ask(&world, &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"), &form).await?;
+        let by_api = jobs::submit(
+            &mut client,
+            &Submit { raw_arguments: vec![text.clone()], ..jobs::for_all("test.echo", &[]) },
+        )
+        .await?;
         for jid in [between(&posted, "location: /ui/jobs/", "?")?.parse()?, by_api.jid] {
             let view = jobs::wait(&mut client, jid, SETTLE).await?;
             assert_eq!(view.returns.values().next().context("it returned")?.value, json!(text));
@@ -142,7 +183,9 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
 async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
     let world = World::up(1, 2).await?;
     let shell = Shell::of(&world)?;
-    shell.run("salt minion-1 mine.send test.ping && saltern key reject minion-2 --include-decided")?;
+    shell.run(
+        "salt minion-1 mine.send test.ping && saltern key reject minion-2 --include-decided",
+    )?;
     let reasons = ["web-9", "no minion has this id", "minion-2", "its key is rejected"];
     for (line, code) in [
         ("salt -L $L test.ping --summary", 3),
@@ -150,7 +193,11 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
         ("salt --async -L $L test.ping", 3),
         ("salt -C \"L@$L and G@kernel:Linux\" test.ping", 3),
         ("saltern run -L $L test.ping -o json", 3),
-        ("saltern job show $(saltern run --async -L $L test.ping 2>/dev/null | grep -o '[0-9]\\{20\\}')", 0),
+        (
+            "saltern job show $(saltern run --async -L $L test.ping 2>/dev/null | \
+             grep -o '[0-9]\\{20\\}')",
+            0,
+        ),
         ("saltern mine get -L $L test.ping", 3),
         ("salt-run mine.get $L test.ping tgt_type=list", 3),
         ("saltern minion move --to master-1 ${L//,/ }", 3),
@@ -158,38 +205,66 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
     ] {
         shell.says(&format!("L=minion-1,minion-2,web-9; {line}"), code, &reasons)?;
     }
-    shell.says("salt --async -L minion-1,web-9 test.ping", 3, &["web-9 was named and is left out"])?;
+    shell.says(
+        "salt --async -L minion-1,web-9 test.ping",
+        3,
+        &["web-9 was named and is left out"],
+    )?;
     shell.run("salt -C '* and not L@web-9' test.ping")?;
-    shell.says("salt -C 'G@virtual:Xen PV' test.ping", 64, &["for a blank inside a value write ?"])?;
+    shell.says(
+        "salt -C 'G@virtual:Xen PV' test.ping",
+        64,
+        &["for a blank inside a value write ?"],
+    )?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_the_job() -> anyhow::Result<()> {
+async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_the_job()
+-> anyhow::Result<()> {
     let mut world = World::up(1, 3).await?;
     let shell = Shell::of(&world)?;
     let jid = shell.start("'*' cmd.run 'seq 1 400000'")?;
-    shell.until(&format!("saltern job why {jid} 2>&1 | grep 'Every targeted minion has answered'"))?;
-    let page =
-        world.cluster.client(0).get::<saltern_wire::api::JobView>(&format!("/v1/jobs/{jid}"), "after=0").await?.value;
+    shell.until(&format!(
+        "saltern job why {jid} 2>&1 | grep 'Every targeted minion has answered'"
+    ))?;
+    let page = world
+        .cluster
+        .client(0)
+        .get::<saltern_wire::api::JobView>(&format!("/v1/jobs/{jid}"), "after=0")
+        .await?
+        .value;
     assert_eq!((page.returns.len(), page.missing.len(), page.next.is_some()), (1, 0, true));
-    assert_eq!(shell.run(&format!("salt-run jobs.lookup_jid {jid} --out=json | grep -c '399999.n400000'"))?, "3");
+    assert_eq!(
+        shell.run(&format!(
+            "salt-run jobs.lookup_jid {jid} --out=json | grep -c '399999.n400000'"
+        ))?,
+        "3"
+    );
 
     let line = "command salt --show-jid minion-1 test.sleep 60 > $LAB/jid";
     let client = shell.command(line).stderr(Stdio::piped()).spawn()?;
     let jid = shell.until("grep -o '[0-9]\\{20\\}' $LAB/jid")?;
     shell.until(&format!("saltern job why {jid} | grep 'still running'"))?;
     world.kill_master(0)?;
-    judge(line, &client.wait_with_output()?, 69, &["goes on", &format!("salt-run jobs.lookup_jid {jid}")])?;
+    judge(
+        line,
+        &client.wait_with_output()?,
+        69,
+        &["goes on", &format!("salt-run jobs.lookup_jid {jid}")],
+    )?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for() -> anyhow::Result<()> {
+async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for()
+-> anyhow::Result<()> {
     let minion_extra = "mine_functions: {test.ping: [], no.such: []}\n".into();
     let world = World::of(Wish { masters: 1, minions: 2, minion_extra, ..Wish::default() }).await?;
     let shell = Shell::of(&world)?;
-    let document = |line: &str| anyhow::Ok(serde_json::from_str::<Value>(&shell.run(line)?).context(line.to_owned())?);
+    let document = |line: &str| {
+        anyhow::Ok(serde_json::from_str::<Value>(&shell.run(line)?).context(line.to_owned())?)
+    };
     for flags in ["", "--static --show-jid", "-v --summary", "-b 1"] {
         assert_eq!(
             document(&format!("salt --out=json {flags} '*' test.ping"))?,
@@ -200,12 +275,14 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
     let echo = document("salt --out=json --async minion-2 test.echo a")?["jid"].clone();
     shell.says("salt minion-1 mine.update", 1, &["These mine functions failed", "no.such"])?;
     shell.run(
-        "S=$SALTERN_SERVER; SALTERN_SERVER= SALTERN_TOKEN_FILE= SALTERN_CA_FINGERPRINT= saltern --server $S key list",
+        "S=$SALTERN_SERVER; SALTERN_SERVER= SALTERN_TOKEN_FILE= SALTERN_CA_FINGERPRINT= saltern \
+         --server $S key list",
     )?;
     shell.run("SALTERN_SERVER=\"unix:///nowhere, $SALTERN_SERVER,\" salt-key -L")?;
 
     let jid = echo.as_str().context("a jid")?;
-    let then = document(&format!("salt-run jobs.list_job {jid} --out=json"))?["StartTime"].to_string();
+    let then =
+        document(&format!("salt-run jobs.list_job {jid} --out=json"))?["StartTime"].to_string();
     for (filter, count) in [
         ("--minion minion-1", 5),
         ("--minion 'minion-*' --function 'test.e*' --user $(id -un)", 1),
@@ -215,11 +292,20 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
         (&format!("--since {then}"), 2),
         (&format!("--until {then}"), 5),
     ] {
-        assert_eq!(shell.run(&format!("saltern job list {filter} -o ndjson"))?.lines().count(), count, "{filter}");
+        assert_eq!(
+            shell.run(&format!("saltern job list {filter} -o ndjson"))?.lines().count(),
+            count,
+            "{filter}"
+        );
     }
-    shell.says("saltern job list --minion $(printf %05000d 0)", 64, &["the glob is blank or too long"])?;
+    shell.says(
+        "saltern job list --minion $(printf %05000d 0)",
+        64,
+        &["the glob is blank or too long"],
+    )?;
     let found = document(
-        "salt-run jobs.list_jobs 'search_function=test.*,cmd.*' 'search_target=minion-?' start_time=1d --out=json",
+        "salt-run jobs.list_jobs 'search_function=test.*,cmd.*' 'search_target=minion-?' \
+         start_time=1d --out=json",
     )?;
     assert_eq!(found.as_object().context("jobs")?.keys().collect::<Vec<_>>(), [jid]);
     assert_eq!(document("salt-key -y -d minion-2 --out=json")?, json!({"deleted": ["minion-2"]}));

@@ -11,7 +11,8 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
 
     shell.says("saltern token whoami", 0, &["admin"])?;
     shell.says("saltern --token-file $LAB/token token whoami", 0, &["eve", "viewer"])?;
-    for given in ["export SALTERN_TOKEN_FILE=$LAB/token", "export SALTERN_TOKEN=$(cat $LAB/token)"] {
+    for given in ["export SALTERN_TOKEN_FILE=$LAB/token", "export SALTERN_TOKEN=$(cat $LAB/token)"]
+    {
         shell.says(&format!("{given}; salt-key -L"), 0, &["minion-1"])?;
         for line in [
             "saltern run '*' test.ping",
@@ -25,9 +26,17 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
     }
 
     // A token that cannot be used never falls back to the user of the socket.
-    shell.says("SALTERN_TOKEN=wrong salt-run jobs.list_jobs 2>&1", 77, &["the bearer token is wrong"])?;
+    shell.says(
+        "SALTERN_TOKEN=wrong salt-run jobs.list_jobs 2>&1",
+        77,
+        &["the bearer token is wrong"],
+    )?;
     shell.says("saltern --token-file $LAB/absent key list 2>&1", 64, &["token file"])?;
-    shell.says("SALTERN_TOKEN=$'\\xff' saltern key list 2>&1", 64, &["SALTERN_TOKEN holds no token"])?;
+    shell.says(
+        "SALTERN_TOKEN=$'\\xff' saltern key list 2>&1",
+        64,
+        &["SALTERN_TOKEN holds no token"],
+    )?;
     Ok(())
 }
 
@@ -38,7 +47,10 @@ async fn a_master_of_another_ca_than_the_named_one_does_nothing() -> anyhow::Res
     let shell = Shell::of(&world)?;
     let options = |world: &World| {
         let file = world.cluster.fleet.masters[0].data().join("ca.pem");
-        [format!("--ca-fingerprint {}", world.cluster.ca_fingerprint), format!("--ca-file {}", file.display())]
+        [
+            format!("--ca-fingerprint {}", world.cluster.ca_fingerprint),
+            format!("--ca-file {}", file.display()),
+        ]
     };
 
     for option in options(&world) {
@@ -49,6 +61,10 @@ async fn a_master_of_another_ca_than_the_named_one_does_nothing() -> anyhow::Res
         shell.says(&line, 77, &["this master belongs to another cluster"])?;
     }
     shell.says("saltern config get job_ttl_ms", 0, &["1111"])?;
-    shell.says("saltern --ca-file /dev/null key list 2>&1", 64, &["it holds no certificate of an ed25519 key"])?;
+    shell.says(
+        "saltern --ca-file /dev/null key list 2>&1",
+        64,
+        &["it holds no certificate of an ed25519 key"],
+    )?;
     Ok(())
 }

@@ -1,7 +1,9 @@
-//! The web page in a browser, by keyboard alone: signing in, a key, a job that is watched while the leader is killed, the report of
-//! a drill; and that every page fits a phone, keeps to its policy and says so when its master is gone.
+//! The web page in a browser, by keyboard alone: signing in, a key, a job that is watched while the
+//! leader is killed, the report of a drill; and that every page fits a phone, keeps to its policy
+//! and says so when its master is gone.
 //!
-//! With `SALTERN_SCREENSHOTS=DIR` every page is photographed, in both colour schemes and in two widths.
+//! With `SALTERN_SCREENSHOTS=DIR` every page is photographed, in both colour schemes and in two
+//! widths.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::browser::{Browser, program};
@@ -16,8 +18,17 @@ use std::path::PathBuf;
 const MINIONS: usize = 3;
 
 /// The pages that show something without being asked for anything.
-const PAGES: [&str; 9] =
-    ["/ui/", "/ui/minions", "/ui/keys", "/ui/jobs", "/ui/run", "/ui/files", "/ui/mine", "/ui/events", "/ui/drills"];
+const PAGES: [&str; 9] = [
+    "/ui/",
+    "/ui/minions",
+    "/ui/keys",
+    "/ui/jobs",
+    "/ui/run",
+    "/ui/files",
+    "/ui/mine",
+    "/ui/events",
+    "/ui/drills",
+];
 
 /// A cluster and a browser on the page of one of its masters.
 struct Visit {
@@ -41,7 +52,9 @@ impl Visit {
     }
 
     fn sign_in(&mut self) -> anyhow::Result<()> {
-        let token = std::fs::read_to_string(self.world.cluster.fleet.masters[self.own].data().join("api.token"))?;
+        let token = std::fs::read_to_string(
+            self.world.cluster.fleet.masters[self.own].data().join("api.token"),
+        )?;
         self.open("/ui/keys")?;
         self.browser.wait_for("Sign in")?;
         self.browser.tab_to("#token")?;
@@ -78,8 +91,11 @@ impl Visit {
     fn run(&mut self) -> anyhow::Result<()> {
         self.open("/ui/run")?;
         let browser = &mut self.browser;
-        for (field, text) in [("#target", "*"), ("#function", "cmd.run"), ("#arguments", "sleep 3; echo done-by-hand")]
-        {
+        for (field, text) in [
+            ("#target", "*"),
+            ("#function", "cmd.run"),
+            ("#arguments", "sleep 3; echo done-by-hand"),
+        ] {
             browser.tab_to(field)?;
             browser.type_in(text)?;
         }
@@ -88,7 +104,10 @@ impl Visit {
         browser.wait_for("Run it on 4 minions")?;
         browser.tab_to("#do")?;
         browser.press("Enter")?;
-        browser.wait("the job's page", "document.title.startsWith('Job ') && document.readyState === 'complete'")?;
+        browser.wait(
+            "the job's page",
+            "document.title.startsWith('Job ') && document.readyState === 'complete'",
+        )?;
         browser.wait_for("0 of 4")
     }
 
@@ -103,7 +122,8 @@ impl Visit {
         browser.press("Enter")?;
         browser.wait("the report", &format!("document.title.startsWith('Drill {name}')"))?;
         browser.wait_for("Another master leads at once")?;
-        let fact = "[...document.querySelectorAll('main dt')].find(name => name.textContent === 'Verdict')";
+        let fact = "[...document.querySelectorAll('main dt')].find(name => name.textContent === \
+                    'Verdict')";
         let shown = browser.value(&format!("{fact}?.nextElementSibling?.textContent"))?;
         let says = shown.as_str().is_some_and(|shown| shown.ends_with(verdict));
         ensure!(says, "the page says {shown}, the report {verdict:?}");
@@ -127,7 +147,9 @@ impl Visit {
     /// What every page has to be, however it is looked at.
     fn look_at_every_page(&mut self) -> anyhow::Result<()> {
         let dir = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
-        let job = self.browser.value("document.querySelector('main a[href^=\"/ui/jobs/2\"]')?.getAttribute('href')")?;
+        let job = self.browser.value(
+            "document.querySelector('main a[href^=\"/ui/jobs/2\"]')?.getAttribute('href')",
+        )?;
         let mut pages: Vec<String> = PAGES.map(str::to_owned).to_vec();
         pages.push("/ui/minions/minion-1".into());
         pages.push(format!("/ui/drills/{}", self.report.name));
@@ -135,7 +157,11 @@ impl Visit {
         pages.push("/ui/mine?function=network.ip_addrs".into());
         pages.push("/ui/run?target=minion-*&function=cmd.run&arguments=uptime".into());
         if let Some(job) = job.as_str() {
-            pages.extend([job.to_owned(), format!("{job}/minion-1"), format!("{job}/change?operation=kill")]);
+            pages.extend([
+                job.to_owned(),
+                format!("{job}/minion-1"),
+                format!("{job}/change?operation=kill"),
+            ]);
         }
         for (at, page) in pages.iter().enumerate() {
             for (is_dark, width) in [(false, 1280), (true, 1280), (false, 390), (true, 390)] {
@@ -145,12 +171,17 @@ impl Visit {
                 self.browser.look(is_dark, width)?;
                 self.open(page)?;
                 let wide = self.browser.value("document.documentElement.scrollWidth")?;
-                ensure!(wide.as_u64() <= Some(width.into()), "{page} is {wide} pixels wide on a screen of {width}");
+                ensure!(
+                    wide.as_u64() <= Some(width.into()),
+                    "{page} is {wide} pixels wide on a screen of {width}"
+                );
                 if let Some(dir) = &dir {
-                    let name: String = page.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
+                    let name: String =
+                        page.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
                     let scheme = if is_dark { "dark" } else { "light" };
                     std::fs::create_dir_all(dir)?;
-                    self.browser.photograph(&dir.join(format!("{at:02}{name}-{width}-{scheme}.png")))?;
+                    self.browser
+                        .photograph(&dir.join(format!("{at:02}{name}-{width}-{scheme}.png")))?;
                 }
             }
         }
@@ -167,11 +198,17 @@ impl Visit {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboard_alone() -> anyhow::Result<()> {
+async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboard_alone()
+-> anyhow::Result<()> {
     ensure!(program().is_some(), "there is no chromium: run ops/setup --tests, which installs it");
     let minion_extra = "mine_functions:\n  network.ip_addrs: []\n".to_owned();
-    let mut world =
-        World::masters_of(Wish { masters: 3, minions: MINIONS + 1, minion_extra, ..Wish::default() }).await?;
+    let mut world = World::masters_of(Wish {
+        masters: 3,
+        minions: MINIONS + 1,
+        minion_extra,
+        ..Wish::default()
+    })
+    .await?;
     let started = start_minions(&mut world).await;
     started?;
     let report = drill(&mut world).await?;
@@ -220,8 +257,8 @@ fn sees_its_master_die(visit: &mut Visit) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the smallest drill of all as an operator does, and gives what the masters keep of it. What it came to is not this test's
-/// affair: the machine is busy.
+/// Runs the smallest drill of all as an operator does, and gives what the masters keep of it. What
+/// it came to is not this test's affair: the machine is busy.
 async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
     let mut client = world.cluster.client(0);
     client.put::<_, serde_json::Value>("/v1/config/drills_allowed", &json!(true)).await?;
@@ -229,15 +266,21 @@ async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
         let told = |settings: &serde_json::Value| settings["drills_allowed"] == true;
         world.cluster.wait(number, "the setting to be known", "/v1/config", told).await?;
     }
-    let cluster = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster.to_string();
+    let cluster =
+        client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster.to_string();
     let reports = world.dir.path().join("reports").display().to_string();
     let mut command = tokio::process::Command::new(&world.cluster.fleet.binaries().cli);
     command.args(["drill", "run", "transfer-leader", "--confirm", &cluster, "--reports", &reports]);
-    command.env("SALTERN_SERVER", world.cluster.fleet.server_list()).env("NO_COLOR", "1").kill_on_drop(true);
+    command
+        .env("SALTERN_SERVER", world.cluster.fleet.server_list())
+        .env("NO_COLOR", "1")
+        .kill_on_drop(true);
     let output = command.stdin(std::process::Stdio::null()).output().await?;
     ensure!(matches!(output.status.code(), Some(0 | 1)), "{}", said(&output));
     let kept = client.get::<Vec<ReportSummary>>("/v1/drills", "").await?.value;
-    kept.into_iter().next().with_context(|| format!("no master keeps the report: {}", said(&output)))
+    kept.into_iter()
+        .next()
+        .with_context(|| format!("no master keeps the report: {}", said(&output)))
 }
 
 /// Three minions whose keys are accepted, and one that waits.
@@ -250,7 +293,9 @@ async fn start_minions(world: &mut World) -> anyhow::Result<()> {
         world.cluster.fleet.start_minion(number)?;
     }
     let waiting = |wanted: usize| {
-        move |keys: &Vec<KeyView>| keys.iter().filter(|key| key.state == KeyState::Pending).count() == wanted
+        move |keys: &Vec<KeyView>| {
+            keys.iter().filter(|key| key.state == KeyState::Pending).count() == wanted
+        }
     };
     world.cluster.wait(0, "three keys", "/v1/keys", waiting(MINIONS)).await?;
     world.cluster.accept_all(0).await.context("accepting")?;

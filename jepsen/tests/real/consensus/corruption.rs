@@ -1,7 +1,8 @@
 //! A master with corrupt data takes no part, the others go on, and it comes back.
 //!
-//! For each fault: the master refuses to start (65), names the cause and the command, and is shown as quarantined; what was
-//! acknowledged is there; `rejoin` brings it back under a fresh id as the third voter, with everything.
+//! For each fault: the master refuses to start (65), names the cause and the command, and is shown
+//! as quarantined; what was acknowledged is there; `rejoin` brings it back under a fresh id as the
+//! third voter, with everything.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, said};
@@ -69,13 +70,16 @@ impl Fixture {
         Ok(command.output()?)
     }
 
-    /// Starts a harmed master and expects its refusal, at once or when it meets what is wrong: the next snapshot reads every
-    /// table, so the others go on writing. Gives what it said.
+    /// Starts a harmed master and expects its refusal, at once or when it meets what is wrong: the
+    /// next snapshot reads every table, so the others go on writing. Gives what it said.
     async fn refuses(&mut self, master: usize, others: &[usize]) -> anyhow::Result<String> {
         self.world.start_master(master)?;
         let mut ending = None;
         for _ in 0..REFUSE_LOOKS {
-            let process = self.world.cluster.fleet.masters[master].process.as_mut().context("it was started")?;
+            let process = self.world.cluster.fleet.masters[master]
+                .process
+                .as_mut()
+                .context("it was started")?;
             ending = process.wait(REFUSE_LOOK).await;
             if ending.is_some() {
                 break;
@@ -86,22 +90,39 @@ impl Fixture {
         let words = ending.said.join("\n");
         self.world.cluster.fleet.masters[master].process = None;
         ensure!(ending.status.code() == Some(65), "it ended with {:?}: {words}", ending.status);
-        let command =
-            format!("saltern-master rejoin --config {}", self.world.cluster.fleet.masters[master].config().display());
-        ensure!(words.contains("It does not vote, serve or replicate") && words.contains(&command), "{words}");
-        ensure!(self.data(master).join("quarantine").is_file(), "it is not noted in the data directory");
+        let command = format!(
+            "saltern-master rejoin --config {}",
+            self.world.cluster.fleet.masters[master].config().display()
+        );
+        ensure!(
+            words.contains("It does not vote, serve or replicate") && words.contains(&command),
+            "{words}"
+        );
+        ensure!(
+            self.data(master).join("quarantine").is_file(),
+            "it is not noted in the data directory"
+        );
         Ok(words)
     }
 
-    /// Brings a quarantined master back and waits until it votes and holds everything. Gives its fresh id.
+    /// Brings a quarantined master back and waits until it votes and holds everything. Gives its
+    /// fresh id.
     async fn comes_back(&mut self, master: usize, asked: usize) -> anyhow::Result<u64> {
         let before = self.id_of(master, asked).await?;
         let again = self.command(master, &["run"])?;
-        ensure!(again.status.code() == Some(65), "it runs although it is quarantined: {}", said(&again));
+        ensure!(
+            again.status.code() == Some(65),
+            "it runs although it is quarantined: {}",
+            said(&again)
+        );
         let output = self.command(master, &["rejoin"])?;
         ensure!(output.status.code() == Some(0), "{}", said(&output));
         let checked = self.command(master, &["check"])?;
-        ensure!(checked.status.code() == Some(0), "what came into place is not sound: {}", said(&checked));
+        ensure!(
+            checked.status.code() == Some(0),
+            "what came into place is not sound: {}",
+            said(&checked)
+        );
         self.world.start_master(master)?;
         self.world.cluster.wait_for_voters(3).await?;
         self.holds(master).await?;
@@ -111,9 +132,16 @@ impl Fixture {
     }
 
     async fn id_of(&self, master: usize, asked: usize) -> anyhow::Result<u64> {
-        let status = self.world.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+        let status = self
+            .world
+            .cluster
+            .client(asked)
+            .get::<ClusterStatus>("/v1/cluster/status", "")
+            .await?
+            .value;
         let name = &self.world.cluster.fleet.masters[master].name;
-        let member = status.members.iter().find(|member| member.name == *name).context("it is listed")?;
+        let member =
+            status.members.iter().find(|member| member.name == *name).context("it is listed")?;
         Ok(member.id.0)
     }
 
@@ -125,16 +153,28 @@ impl Fixture {
         self.world.kill_master(master)?;
         harm(&self.data(master)).with_context(|| what.to_owned())?;
         let checked = self.command(master, &["check"])?;
-        ensure!(checked.status.code() == Some(65), "{what}: check finds nothing: {}", said(&checked));
-        ensure!(String::from_utf8_lossy(&checked.stdout).contains("corrupt "), "{what}: {}", said(&checked));
+        ensure!(
+            checked.status.code() == Some(65),
+            "{what}: check finds nothing: {}",
+            said(&checked)
+        );
+        ensure!(
+            String::from_utf8_lossy(&checked.stdout).contains("corrupt "),
+            "{what}: {}",
+            said(&checked)
+        );
         self.refuses(master, &others).await.with_context(|| what.to_owned())?;
         self.write(&others, 5).await.with_context(|| format!("{what}: the others go on"))?;
         let name = self.world.cluster.fleet.masters[master].name.clone();
         let shown = move |status: &ClusterStatus| {
             let member = status.members.iter().find(|member| member.name == name);
-            member.is_some_and(|member| member.role == "quarantined" && member.quarantined.is_some())
+            member
+                .is_some_and(|member| member.role == "quarantined" && member.quarantined.is_some())
         };
-        self.world.cluster.wait(others[0], "the quarantine to be shown", "/v1/cluster/status", shown).await?;
+        self.world
+            .cluster
+            .wait(others[0], "the quarantine to be shown", "/v1/cluster/status", shown)
+            .await?;
         self.comes_back(master, others[0]).await.with_context(|| format!("{what}: coming back"))?;
         for number in 0..3 {
             self.holds(number).await.with_context(|| what.to_owned())?;
@@ -153,7 +193,10 @@ fn newest(dir: &Path, ending: &str) -> anyhow::Result<PathBuf> {
         }
     }
     found.sort();
-    found.pop().map(|(_, path)| path).with_context(|| format!("{} holds no file {ending}", dir.display()))
+    found
+        .pop()
+        .map(|(_, path)| path)
+        .with_context(|| format!("{} holds no file {ending}", dir.display()))
 }
 
 /// Flips one bit of a file, at so many thousandths of its length.
@@ -199,11 +242,16 @@ fn cut(path: &Path, thousandths: u64) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_of_the_log_is_not_what_was_written_is_noticed_and_the_master_comes_back() -> anyhow::Result<()> {
+async fn whatever_of_the_log_is_not_what_was_written_is_noticed_and_the_master_comes_back()
+-> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     let faults: [(&str, usize, Harm); 5] = [
-        ("a bit in the middle of the log", 1, |data| flip(&newest(&data.join("log"), ".log")?, 500)),
-        ("a bit in the last entries of the log", 2, |data| flip(&newest(&data.join("log"), ".log")?, 995)),
+        ("a bit in the middle of the log", 1, |data| {
+            flip(&newest(&data.join("log"), ".log")?, 500)
+        }),
+        ("a bit in the last entries of the log", 2, |data| {
+            flip(&newest(&data.join("log"), ".log")?, 995)
+        }),
         ("the end of the log is gone", 1, |data| cut(&newest(&data.join("log"), ".log")?, 700)),
         ("the MANIFEST of the log", 2, |data| flip(&manifest(&data.join("log"))?, 500)),
         ("the mark is gone", 1, |data| Ok(std::fs::remove_file(data.join("mark"))?)),
@@ -215,12 +263,18 @@ async fn whatever_of_the_log_is_not_what_was_written_is_noticed_and_the_master_c
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception() -> anyhow::Result<()> {
+async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception()
+-> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
-    fixture.suffers("the MANIFEST of the tables", 1, |data| flip(&manifest(&tables(data)?)?, 500)).await?;
-    fixture.suffers("a bit in a table file", 2, |data| flip(&newest(&tables(data)?, ".sst")?, 300)).await?;
+    fixture
+        .suffers("the MANIFEST of the tables", 1, |data| flip(&manifest(&tables(data)?)?, 500))
+        .await?;
+    fixture
+        .suffers("a bit in a table file", 2, |data| flip(&newest(&tables(data)?, ".sst")?, 300))
+        .await?;
 
-    // The first master's credentials name no other master; it finds its peers by the master list that it kept.
+    // The first master's credentials name no other master; it finds its peers by the master list
+    // that it kept.
     fixture.write(&[0, 1, 2], 10).await?;
     fixture.holds(0).await?;
     fixture.world.kill_master(0)?;

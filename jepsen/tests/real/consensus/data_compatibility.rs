@@ -1,6 +1,8 @@
-//! Data directories kept as fixtures: this version starts on them, serves what they held, and goes on.
+//! Data directories kept as fixtures: this version starts on them, serves what they held, and goes
+//! on.
 //!
-//! A fixture is made once for every released feature level, by `store/tests/fixtures/make-master`, and never changed.
+//! A fixture is made once for every released feature level, by `store/tests/fixtures/make-master`,
+//! and never changed.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::nemesis::clock;
@@ -40,10 +42,12 @@ impl Fixture {
     /// Unpacks `archive`. `address` is its own, so that no two of them meet.
     fn unpack(archive: &Path, address: &str) -> anyhow::Result<Self> {
         let home = tempfile::Builder::new().prefix("saltern-fixture-").tempdir()?;
-        let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(home.path()).output()?;
+        let unpacked =
+            Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(home.path()).output()?;
         ensure!(unpacked.status.success(), "{}", said(&unpacked));
         let config = home.path().join("master.yaml");
-        let text = std::fs::read_to_string(&config)?.replace("DIR", &home.path().display().to_string());
+        let text =
+            std::fs::read_to_string(&config)?.replace("FOLDER", &home.path().display().to_string());
         std::fs::write(&config, text.replace("127.201.7.1", address) + "advertise: 127.201.7.1\n")?;
         Ok(Self { binaries: Binaries::find()?, home, process: None })
     }
@@ -54,7 +58,8 @@ impl Fixture {
         command
     }
 
-    /// Starts it on the day on which the fixture was made: results are kept for a day, and would be forgotten while they are looked at.
+    /// Starts it on the day on which the fixture was made: results are kept for a day, and would be
+    /// forgotten while they are looked at.
     fn start(&mut self) -> anyhow::Result<()> {
         let log = std::fs::File::create(self.home.path().join("said"))?;
         let dir = self.home.path().display().to_string();
@@ -115,11 +120,12 @@ impl Fixture {
 /// Everything in `expected` must be in `found`, and be the same: later versions say more.
 fn holds(found: &Value, expected: &Value) -> bool {
     match (found, expected) {
-        (Value::Object(found), Value::Object(expected)) => {
-            expected.iter().all(|(name, value)| found.get(name).is_some_and(|held| holds(held, value)))
-        }
+        (Value::Object(found), Value::Object(expected)) => expected
+            .iter()
+            .all(|(name, value)| found.get(name).is_some_and(|held| holds(held, value))),
         (Value::Array(found), Value::Array(expected)) => {
-            found.len() == expected.len() && found.iter().zip(expected).all(|(held, value)| holds(held, value))
+            found.len() == expected.len()
+                && found.iter().zip(expected).all(|(held, value)| holds(held, value))
         }
         _ => found == expected,
     }
@@ -127,7 +133,8 @@ fn holds(found: &Value, expected: &Value) -> bool {
 
 fn fixtures() -> anyhow::Result<Vec<PathBuf>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/tests/fixtures");
-    let mut found: Vec<PathBuf> = std::fs::read_dir(dir)?.flatten().map(|entry| entry.path()).collect();
+    let mut found: Vec<PathBuf> =
+        std::fs::read_dir(dir)?.flatten().map(|entry| entry.path()).collect();
     found.retain(|path| path.to_string_lossy().ends_with(".tar.gz"));
     found.sort();
     ensure!(!found.is_empty(), "there are no fixtures");
@@ -135,7 +142,8 @@ fn fixtures() -> anyhow::Result<Vec<PathBuf>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_it_held() -> anyhow::Result<()> {
+async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_it_held()
+-> anyhow::Result<()> {
     for (number, archive) in fixtures()?.iter().enumerate() {
         let name = archive.display();
         let mut fixture = Fixture::unpack(archive, &format!("127.201.8.{}", number + 1))?;
@@ -143,7 +151,10 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
         let expected: Value = serde_json::from_str(&expected)?;
         fixture.require_sound().with_context(|| format!("{name}: before"))?;
         fixture.start()?;
-        fixture.wait("a quorum of one", |status| status["quorum"] == true).await.with_context(|| format!("{name}"))?;
+        fixture
+            .wait("a quorum of one", |status| status["quorum"] == true)
+            .await
+            .with_context(|| format!("{name}"))?;
         let jobs = expected["jobs"].as_array().context("jobs")?;
         ensure!(jobs.len() >= 7, "{name}: it held {} jobs", jobs.len());
         for job in jobs {
@@ -153,27 +164,40 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
         }
         for (noun, words) in [("keys", ["key", "list"]), ("config", ["config", "get"])] {
             let found = fixture.ask(&words)?;
-            ensure!(holds(&found, &expected[noun]), "{name}: {noun} were {} and are {found}", expected[noun]);
+            ensure!(
+                holds(&found, &expected[noun]),
+                "{name}: {noun} were {} and are {found}",
+                expected[noun]
+            );
         }
         // It is of this version from here on.
         fixture.wait("the feature level to rise", |status| status["level"] == LEVEL).await?;
         let set = Command::new(&fixture.binaries.cli)
             .args(["config", "set", "snapshot_mib_per_second", "17"])
-            .env("SALTERN_SERVER", format!("unix://{}", fixture.home.path().join("master.sock").display()))
+            .env(
+                "SALTERN_SERVER",
+                format!("unix://{}", fixture.home.path().join("master.sock").display()),
+            )
             .output()?;
         ensure!(set.status.success(), "{name}: a setting of this level: {}", said(&set));
         fixture.stop().await?;
         fixture.require_sound().with_context(|| format!("{name}: after"))?;
         fixture.start()?;
-        fixture.wait("it to come back", |status| status["quorum"] == true && status["level"] == LEVEL).await?;
-        ensure!(fixture.ask(&["config", "get"])?["snapshot_mib_per_second"] == 17, "{name}: what it was told is gone");
+        fixture
+            .wait("it to come back", |status| status["quorum"] == true && status["level"] == LEVEL)
+            .await?;
+        ensure!(
+            fixture.ask(&["config", "get"])?["snapshot_mib_per_second"] == 17,
+            "{name}: what it was told is gone"
+        );
         fixture.stop().await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_is() -> anyhow::Result<()> {
+async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_is()
+-> anyhow::Result<()> {
     let archives = fixtures()?;
     let mut fixture = Fixture::unpack(&archives[0], "127.201.9.1")?;
     let data = fixture.home.path().join("data");
@@ -182,13 +206,21 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
     {
         let kv = RocksEngine.open_state(&live)?;
         let mut batch = Batch::default();
-        batch.put(Table::Meta, [&[0, 0], b"level".as_slice()].concat(), u64::from(LEVEL + 1).to_be_bytes());
+        batch.put(
+            Table::Meta,
+            [&[0, 0], b"level".as_slice()].concat(),
+            u64::from(LEVEL + 1).to_be_bytes(),
+        );
         kv.write(batch)?;
         kv.flush()?;
     }
     let checked = fixture.master("check").output()?;
     ensure!(checked.status.code() == Some(78), "{}", said(&checked));
-    ensure!(String::from_utf8_lossy(&checked.stdout).contains("written by a newer version"), "{}", said(&checked));
+    ensure!(
+        String::from_utf8_lossy(&checked.stdout).contains("written by a newer version"),
+        "{}",
+        said(&checked)
+    );
     fixture.start()?;
     let mut process = fixture.process.take().context("it was started")?;
     let ended = tokio::task::spawn_blocking(move || process.wait()).await??;
@@ -196,7 +228,12 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
     ensure!(ended.code() == Some(78), "it ended with {ended}: {words}");
     let needs = format!("feature level {}", LEVEL + 1);
     let knows = format!("knows up to level {LEVEL}");
-    for part in [needs.as_str(), knows.as_str(), "Nothing is damaged", "install a version on this machine that knows"] {
+    for part in [
+        needs.as_str(),
+        knows.as_str(),
+        "Nothing is damaged",
+        "install a version on this machine that knows",
+    ] {
         ensure!(words.contains(part), "{part:?} is not said: {words}");
     }
     ensure!(!data.join("quarantine").exists(), "it was called corrupt: {words}");

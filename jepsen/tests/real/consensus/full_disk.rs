@@ -1,7 +1,8 @@
-//! A disk that is full or takes no writes: named refusals, nothing lost, the others go on, and free space alone brings it back.
+//! A disk that is full or takes no writes: named refusals, nothing lost, the others go on, and free
+//! space alone brings it back.
 //!
-//! The first test needs no privileges: its reserve is larger than any disk. The others mount a small file system in a
-//! mount namespace of their own.
+//! The first test needs no privileges: its reserve is larger than any disk. The others mount a
+//! small file system in a mount namespace of their own.
 
 use crate::support::namespace;
 use anyhow::{Context, ensure};
@@ -15,13 +16,15 @@ use std::time::Duration;
 /// How long something that happens by itself may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The size of the small file system, in MiB: the write-ahead log alone reserves some 70 of them for itself.
+/// The size of the small file system, in MiB: the write-ahead log alone reserves some 70 of them
+/// for itself.
 const VOLUME_MIB: u64 = 320;
 
 /// What is left of it when it is full, in bytes: below an eighth of the reserve of 32 MiB.
 const LEFT_BYTES: u64 = 3 * 1024 * 1024 / 2;
 
-/// How long a master stands still: its upkeep, which writes tables every 30 s, is due when it wakes.
+/// How long a master stands still: its upkeep, which writes tables every 30 s, is due when it
+/// wakes.
 const FROZEN: Duration = Duration::from_secs(31);
 
 struct Fixture {
@@ -32,7 +35,9 @@ struct Fixture {
 impl Fixture {
     async fn new() -> anyhow::Result<Self> {
         let master_extra = "disk_reserve_mib: 32\n".to_owned();
-        let world = World::masters_of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
+        let world =
+            World::masters_of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() })
+                .await?;
         Ok(Self { world, value: 60_000 })
     }
 
@@ -59,15 +64,18 @@ impl Fixture {
         Ok(())
     }
 
-    /// A write through a master without room is refused with 75, and says whose disk, where, and what to do.
+    /// A write through a master without room is refused with 75, and says whose disk, where, and
+    /// what to do.
     fn is_refused_by_name(&self, master: usize) -> anyhow::Result<()> {
         let output = self.world.saltern(&[master], &["config", "set", "job_ttl_ms", "70000"])?;
         let words = said(&output);
         ensure!(output.status.code() == Some(75), "{words}");
         let member = &self.world.cluster.fleet.masters[master];
-        for word in
-            [&format!("the disk of {} is exhausted", member.name), &member.data().display().to_string(), "make room"]
-        {
+        for word in [
+            &format!("the disk of {} is exhausted", member.name),
+            &member.data().display().to_string(),
+            "make room",
+        ] {
             ensure!(words.contains(word), "it does not say {word:?}: {words}");
         }
         Ok(())
@@ -106,7 +114,8 @@ impl Fixture {
 
     /// Waits until a master has ended by itself, and gives its exit code and last words.
     async fn ends(&mut self, master: usize) -> anyhow::Result<(Option<i32>, String)> {
-        let process = self.world.cluster.fleet.masters[master].process.as_mut().context("it runs")?;
+        let process =
+            self.world.cluster.fleet.masters[master].process.as_mut().context("it runs")?;
         let ending = process.wait(PATIENCE).await.context("it goes on running")?;
         self.world.cluster.fleet.masters[master].process = None;
         Ok((ending.status.code(), ending.said.join("\n")))
@@ -128,7 +137,10 @@ async fn a_master_below_its_reserve_refuses_by_name_and_the_others_go_on() -> an
     for number in [0, 2] {
         fixture.holds(number).await?;
     }
-    let metrics = fixture.world.cluster.fleet.masters[1].process.as_mut().and_then(|process| process.ending());
+    let metrics = fixture.world.cluster.fleet.masters[1]
+        .process
+        .as_mut()
+        .and_then(|process| process.ending());
     ensure!(metrics.is_none(), "it ended: {metrics:?}");
     // It took nothing meanwhile, and takes everything once the reserve is what the disk can give.
     fixture.world.kill_master(1)?;
@@ -153,7 +165,10 @@ impl Volume {
     }
 
     fn mount(&self) -> anyhow::Result<()> {
-        run("mount", &["-o", "loop", &self.image.display().to_string(), &self.at.display().to_string()])
+        run(
+            "mount",
+            &["-o", "loop", &self.image.display().to_string(), &self.at.display().to_string()],
+        )
     }
 
     fn unmount(&self) -> anyhow::Result<()> {
@@ -185,11 +200,15 @@ impl Drop for Volume {
 fn free_bytes(at: &Path) -> anyhow::Result<u64> {
     let output = Command::new("df").args(["-B1", "--output=avail"]).arg(at).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    text.lines().nth(1).and_then(|line| line.trim().parse().ok()).with_context(|| format!("df said {text:?}"))
+    text.lines()
+        .nth(1)
+        .and_then(|line| line.trim().parse().ok())
+        .with_context(|| format!("df said {text:?}"))
 }
 
 fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
-    let output = Command::new(program).args(arguments).output().with_context(|| program.to_owned())?;
+    let output =
+        Command::new(program).args(arguments).output().with_context(|| program.to_owned())?;
     ensure!(output.status.success(), "{program} {arguments:?}: {}", said(&output));
     Ok(())
 }
@@ -213,16 +232,22 @@ fn in_namespace(test: &str) -> anyhow::Result<Option<()>> {
     if namespace::is_inside() {
         return Ok(None);
     }
-    let may = |output: std::io::Result<std::process::Output>| output.is_ok_and(|output| output.status.success());
+    let may = |output: std::io::Result<std::process::Output>| {
+        output.is_ok_and(|output| output.status.success())
+    };
     let dir = tempfile::tempdir()?;
     let mount = format!("mount -t tmpfs none {}", dir.path().display());
     let mounts = may(Command::new("unshare").args(["-m", "sh", "-c", &mount]).output());
-    ensure!(mounts, "this user may not mount file systems (unshare -m): `ops/test` leaves this test out there");
+    ensure!(
+        mounts,
+        "this user may not mount file systems (unshare -m): `ops/test` leaves this test out there"
+    );
     namespace::run_inside("-m", test).map(Some)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_ends_the_master() -> anyhow::Result<()> {
+async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_ends_the_master()
+-> anyhow::Result<()> {
     let name = "consensus::full_disk::a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_ends_the_master";
     if in_namespace(name)?.is_some() {
         return Ok(());
@@ -247,10 +272,12 @@ async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_end
     takes_nothing(&mut fixture, &volume).await
 }
 
-/// The file system turns read-only under a running master, as the kernel makes it after an error of the disk.
+/// The file system turns read-only under a running master, as the kernel makes it after an error of
+/// the disk.
 async fn takes_nothing(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result<()> {
     let data = volume.at.display().to_string();
-    run("mount", &["-o", "remount,ro,abort", &data]).or_else(|_| run("mount", &["-o", "remount,abort", &data]))?;
+    run("mount", &["-o", "remount,ro,abort", &data])
+        .or_else(|_| run("mount", &["-o", "remount,abort", &data]))?;
     fixture.write(&[0, 2], 5).await?;
     let (code, words) = fixture.ends(1).await?;
     ensure!(code == Some(74) && words.contains(&data), "{code:?}: {words}");
@@ -270,20 +297,26 @@ async fn takes_nothing(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::Result<()> {
-    if in_namespace("consensus::full_disk::a_full_disk_under_a_frozen_master_needs_nothing_but_room")?.is_some() {
+    if in_namespace(
+        "consensus::full_disk::a_full_disk_under_a_frozen_master_needs_nothing_but_room",
+    )?
+    .is_some()
+    {
         return Ok(());
     }
     let mut fixture = Fixture::new().await?;
     // Upkeep writes the tables of jobs only.
     fixture.world.cluster.add_minions(&mut |_| {}).await?;
     let volume = move_to_small_disk(&mut fixture).await?;
-    jobs::run(&mut fixture.world.cluster.client(1), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
+    jobs::run(&mut fixture.world.cluster.client(1), &jobs::for_all("test.ping", &[]), PATIENCE)
+        .await?;
     let process = fixture.world.cluster.fleet.masters[1].process.take().context("it runs")?;
     ensure!(process.freeze_whole(PATIENCE).await, "it does not stand still");
     let ballast = volume.fill()?;
     fixture.write(&[0, 2], 20).await?;
     tokio::time::sleep(FROZEN).await;
-    // To the last byte, and last of all: the file system gives back room when it writes what it had delayed.
+    // To the last byte, and last of all: the file system gives back room when it writes what it had
+    // delayed.
     let mut rest = std::fs::File::options().append(true).open(&ballast)?;
     while std::io::Write::write_all(&mut rest, &[1; 1024]).is_ok() {}
     drop(rest);

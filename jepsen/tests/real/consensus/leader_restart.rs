@@ -4,13 +4,20 @@ use saltern_jepsen::real::World;
 use saltern_wire::api::ClusterStatus;
 use std::time::Duration;
 
-/// A leader that died may have sent entries that are not in its own log. Leading on in its old term it would give their
-/// positions to other entries, and the masters would hold different truths: the mix `crashes` found jobs that one master lacked.
+/// A leader that died may have sent entries that are not in its own log. Leading on in its old term
+/// it would give their positions to other entries, and the masters would hold different truths: the
+/// mix `crashes` found jobs that one master lacked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_comes_back_does_not_lead_on_in_its_old_term() -> anyhow::Result<()> {
     let mut world = World::up(3, 0).await?;
     let leader = world.leader(0).await?;
-    let term = world.cluster.client(leader).get::<ClusterStatus>("/v1/cluster/status", "").await?.value.term;
+    let term = world
+        .cluster
+        .client(leader)
+        .get::<ClusterStatus>("/v1/cluster/status", "")
+        .await?
+        .value
+        .term;
     for number in 0..3 {
         world.kill_master(number)?;
     }
@@ -19,7 +26,12 @@ async fn a_leader_that_comes_back_does_not_lead_on_in_its_old_term() -> anyhow::
     }
     for number in 0..3 {
         let status = world.cluster.wait_for_serving(number, Duration::from_secs(30)).await?;
-        assert!(status.term > term, "master-{} is in term {}, the dead leader's was {term}", number + 1, status.term);
+        assert!(
+            status.term > term,
+            "master-{} is in term {}, the dead leader's was {term}",
+            number + 1,
+            status.term
+        );
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
-//! Mixes of workloads and nemeses on hosts of their own, short: `saltern-jepsen real` is run as a person runs it. The long form
-//! is `jepsen/campaign`.
+//! Mixes of workloads and nemeses on hosts of their own, short: `saltern-jepsen real` is run as a
+//! person runs it. The long form is `jepsen/campaign`.
 //!
-//! A machine that allows no namespaces or mounts cannot run them, and then they fail with the reason: a test that returned would count
-//! as passed. `ops/test` asks beforehand, leaves them out there and says so.
+//! A machine that allows no namespaces or mounts cannot run them, and then they fail with the
+//! reason: a test that returned would count as passed. `ops/test` asks beforehand, leaves them out
+//! there and says so.
 
 use std::process::Command;
 
@@ -12,13 +13,24 @@ const SECONDS: u32 = 30;
 /// Runs a mix and requires that it passes.
 fn holds(mix: &str, seed: u32, more: &[&str]) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-jepsen"));
-    command.args(["real", "--mix", mix, "--seed", &seed.to_string(), "--seconds", &SECONDS.to_string()]).args(more);
+    command
+        .args([
+            "real",
+            "--mix",
+            mix,
+            "--seed",
+            &seed.to_string(),
+            "--seconds",
+            &SECONDS.to_string(),
+        ])
+        .args(more);
     let output = command.output().expect("the program that cargo built runs");
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     println!("{out}");
     assert!(output.status.success(), "{mix}: {}\n{err}", output.status);
-    let summary: serde_json::Value = serde_json::from_str(out.lines().last().unwrap_or_default()).expect("a summary");
+    let summary: serde_json::Value =
+        serde_json::from_str(out.lines().last().unwrap_or_default()).expect("a summary");
     assert_eq!(summary["verdict"], "pass", "{err}");
 }
 

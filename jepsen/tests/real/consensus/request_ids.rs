@@ -14,10 +14,18 @@ use std::sync::Arc;
 
 const REUSED: &str = "this request id was already used for a different request";
 
-/// Sends one write, `METHOD PATH`, to the master `number` under the request id that consists of the byte `id`.
-async fn write(world: &World, number: usize, id: u8, line: &str, body: &Value) -> Result<Value, String> {
+/// Sends one write, `METHOD PATH`, to the master `number` under the request id that consists of the
+/// byte `id`.
+async fn write(
+    world: &World,
+    number: usize,
+    id: u8,
+    line: &str,
+    body: &Value,
+) -> Result<Value, String> {
     let server = Server::Unix(world.cluster.fleet.masters[number].socket());
-    let mut client = Client::new(vec![server], Arc::new(SystemEntropy), Some(RequestId::from_bytes([id; 16])));
+    let mut client =
+        Client::new(vec![server], Arc::new(SystemEntropy), Some(RequestId::from_bytes([id; 16])));
     let answer = match line.split_once(' ') {
         Some(("PUT", path)) => client.put(path, body).await,
         Some(("DELETE", path)) => client.delete(path).await,
@@ -30,14 +38,23 @@ async fn write(world: &World, number: usize, id: u8, line: &str, body: &Value) -
 async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
     let world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
-    let token = shell.run("saltern token create ci --role operator --function 'test.*' --target '*'")?;
+    let token =
+        shell.run("saltern token create ci --role operator --function 'test.*' --target '*'")?;
     let id = "07".repeat(16);
 
     let first = saltern(&world, 0, &token, &["run", "minion-1", "test.ping", "--request-id", &id])?;
     ensure!(text(&first).contains("True"), "{}", said(&first));
 
-    shell.says(&format!("saltern run minion-1 test.echo root-ran --request-id {id}"), 0, &["root-ran"])?;
-    shell.says(&format!("saltern run minion-1 test.echo again --request-id {id} 2>&1"), 1, &[REUSED])?;
+    shell.says(
+        &format!("saltern run minion-1 test.echo root-ran --request-id {id}"),
+        0,
+        &["root-ran"],
+    )?;
+    shell.says(
+        &format!("saltern run minion-1 test.echo again --request-id {id} 2>&1"),
+        1,
+        &[REUSED],
+    )?;
 
     for command in ["key list", "secret list", "files update", "doctor"] {
         let line = format!("saltern {command} --request-id {id} 2>&1");
@@ -47,18 +64,21 @@ async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_request() -> anyhow::Result<()> {
+async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_request()
+-> anyhow::Result<()> {
     let world = World::calm(3, 2).await?;
     let shell = Shell::of(&world)?;
-    let sleeping = shell.run("saltern run --async -b 1 '*' test.sleep 60 | grep -o '[0-9]\\{20\\}' | head -1")?;
+    let sleeping = shell
+        .run("saltern run --async -b 1 '*' test.sleep 60 | grep -o '[0-9]\\{20\\}' | head -1")?;
     let job = |function: &str| serde_json::to_value(jobs::for_all(function, &[]));
-    let enrolment =
-        |seed| json!({"keys": [Identity::from_seed([seed; 32]).public_key()], "minions": "*", "ttl_ms": 600_000});
+    let enrolment = |seed| json!({"keys": [Identity::from_seed([seed; 32]).public_key()], "minions": "*", "ttl_ms": 600_000});
     let label = |value: &str| json!({"set": {"role": value}, "remove": []});
     let key = |minion: &str| json!({"select": {"glob": minion}});
-    let member = |change: &str| json!({"change": change, "master": world.cluster.fleet.masters[2].name});
+    let member =
+        |change: &str| json!({"change": change, "master": world.cluster.fleet.masters[2].name});
     let hold = |verb: &str| format!("POST /v1/jobs/{sleeping}/{verb}");
-    let same = |line: &str, first: Value, other: Value| (line.to_owned(), first, line.to_owned(), other);
+    let same =
+        |line: &str, first: Value, other: Value| (line.to_owned(), first, line.to_owned(), other);
 
     // Each row has a request, and a different one of the same kind.
     let writes = [
@@ -80,13 +100,21 @@ async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_
             json!({"ttl_ms": 600_000, "uses": 2}),
         ),
         same("POST /v1/keys/delete", key("minion-2"), key("minion-1")),
-        ("POST /v1/cluster/rotate-secrets".into(), json!({}), "DELETE /v1/tokens/absent".into(), json!({})),
+        (
+            "POST /v1/cluster/rotate-secrets".into(),
+            json!({}),
+            "DELETE /v1/tokens/absent".into(),
+            json!({}),
+        ),
         same("POST /v1/cluster/members", member("drain"), member("undrain")),
     ];
     let mut faults = Vec::new();
     for (id, (line, body, other_line, other_body)) in (1..).zip(&writes) {
-        let first = write(&world, 0, id, line, body).await.map_err(|error| anyhow::anyhow!("{line}: {error}"))?;
-        // The second master has to have applied the first attempt for the refusal of a request that proposes nothing.
+        let first = write(&world, 0, id, line, body)
+            .await
+            .map_err(|error| anyhow::anyhow!("{line}: {error}"))?;
+        // The second master has to have applied the first attempt for the refusal of a request that
+        // proposes nothing.
         world.cluster.client(1).get::<Value>("/v1/config", "consistent=true").await?;
 
         let other = write(&world, 1, id, other_line, other_body).await;
@@ -95,8 +123,9 @@ async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_
         }
 
         let retry = write(&world, 1, id, line, body).await;
-        let is_same =
-            |again: &Value| ["jid", "token", "epoch", "changed"].iter().all(|field| again[field] == first[field]);
+        let is_same = |again: &Value| {
+            ["jid", "token", "epoch", "changed"].iter().all(|field| again[field] == first[field])
+        };
         if !retry.as_ref().is_ok_and(is_same) {
             faults.push(format!("the retry of {line}: {retry:?} after {first}"));
         }
@@ -108,12 +137,17 @@ async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_secret_with_another_value_is_not_answered_as_set() -> anyhow::Result<()> {
     let world = World::up(1, 0).await?;
-    let set = async |value: &str| write(&world, 0, 7, "POST /v1/secrets", &json!({"name": "db", "value": value})).await;
+    let set = async |value: &str| {
+        write(&world, 0, 7, "POST /v1/secrets", &json!({"name": "db", "value": value})).await
+    };
 
     let first = set("the first value").await;
     ensure!(first.is_ok() && set("the first value").await == first, "{first:?}");
 
     let other = set("the second value").await;
-    ensure!(other.as_ref().is_err_and(|error| error.contains("already used for a different value")), "{other:?}");
+    ensure!(
+        other.as_ref().is_err_and(|error| error.contains("already used for a different value")),
+        "{other:?}"
+    );
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! A master of three is put back to a copy of its data directory that is twelve seconds old, under load: no acknowledged job is lost,
-//! no master stops, and writes go on.
+//! A master of three is put back to a copy of its data directory that is twelve seconds old, under
+//! load: no acknowledged job is lost, no master stops, and writes go on.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, World, said};
@@ -44,7 +44,8 @@ impl Fixture {
         });
         world.kill_master(1)?;
         let mut fixture = Self { world, acknowledged: Vec::new(), load, stop };
-        let copied = Command::new("cp").arg("-a").arg(fixture.data()).arg(fixture.copy()).output()?;
+        let copied =
+            Command::new("cp").arg("-a").arg(fixture.data()).arg(fixture.copy()).output()?;
         ensure!(copied.status.success(), "{}", said(&copied));
         fixture.world.start_master(1)?;
         fixture.world.cluster.wait_for_voters(3).await?;
@@ -75,14 +76,20 @@ impl Fixture {
                 if let Some(ended) = self.world.cluster.fleet.first_dead() {
                     anyhow::bail!("{ended}");
                 }
-                match jobs::submit(&mut self.world.cluster.client(master), &jobs::for_all("test.ping", &[])).await {
+                match jobs::submit(
+                    &mut self.world.cluster.client(master),
+                    &jobs::for_all("test.ping", &[]),
+                )
+                .await
+                {
                     Ok(submitted) => return Ok(submitted.jid),
                     Err(_) => tokio::time::sleep(PAUSE).await,
                 }
             }
         };
         let written = tokio::time::timeout(SETTLE, submit).await;
-        self.acknowledged.push(written.with_context(|| format!("master {} takes no job", master + 1))??);
+        self.acknowledged
+            .push(written.with_context(|| format!("master {} takes no job", master + 1))??);
         Ok(())
     }
 
@@ -116,7 +123,8 @@ async fn an_older_copy_catches_up_while_the_others_go_on() -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_copy_and_one_healthy_master_take_writes_while_the_third_is_away() -> anyhow::Result<()> {
+async fn an_older_copy_and_one_healthy_master_take_writes_while_the_third_is_away()
+-> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     fixture.put_back_after(AGE).await?;
     fixture.write(0).await?;
@@ -136,9 +144,16 @@ async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow:
     // The only master that remembers leads no more, and is the slowest to stand.
     fixture.world.kill_master(0)?;
     let config = fixture.world.cluster.fleet.masters[0].config();
-    std::fs::write(&config, std::fs::read_to_string(&config)? + "election_ms_min: 4000\nelection_ms_max: 4100\n")?;
+    std::fs::write(
+        &config,
+        std::fs::read_to_string(&config)? + "election_ms_min: 4000\nelection_ms_max: 4100\n",
+    )?;
     fixture.world.start_master(0)?;
-    fixture.world.cluster.wait(0, "an answer", "/v1/config", |_: &saltern_wire::Value| true).await?;
+    fixture
+        .world
+        .cluster
+        .wait(0, "an answer", "/v1/config", |_: &saltern_wire::Value| true)
+        .await?;
     fixture.world.start_master(1)?;
     fixture.world.start_master(2)?;
     fixture.write(1).await?;
@@ -146,7 +161,8 @@ async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_from_before_a_change_of_voters_is_dealt_a_new_share_of_the_cas_key() -> anyhow::Result<()> {
+async fn a_copy_from_before_a_change_of_voters_is_dealt_a_new_share_of_the_cas_key()
+-> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     for (change, voters) in [("demote", 2), ("promote", 3)] {
         let changed = fixture.world.saltern(&[0, 1], &["cluster", change, "master-3", "--yes"])?;

@@ -1,4 +1,5 @@
-//! A minion may request more of a file than its master would queue: the master reads each part only when it can be sent.
+//! A minion may request more of a file than its master would queue: the master reads each part only
+//! when it can be sent.
 
 use crate::security::misbehaving_minions::rogue;
 use crate::support::shell::Shell;
@@ -14,7 +15,10 @@ use std::time::Duration;
 const READS: u64 = 48;
 
 async fn ask(session: &mut Session, sequence: u64, call: FileCall) -> anyhow::Result<()> {
-    Ok(session.sender.send(&ToMaster::Call { sequence, deadline_ms: 60_000, call: Call::Files(call) }).await?)
+    Ok(session
+        .sender
+        .send(&ToMaster::Call { sequence, deadline_ms: 60_000, call: Call::Files(call) })
+        .await?)
 }
 
 async fn next_answer(session: &mut Session) -> anyhow::Result<FileAnswer> {
@@ -30,17 +34,23 @@ async fn next_answer(session: &mut Session) -> anyhow::Result<FileAnswer> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() -> anyhow::Result<()> {
+async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() -> anyhow::Result<()>
+{
     let world = World::up(1, 0).await?;
     let shell = Shell::of(&world)?;
-    shell.run("mkdir $LAB/salt && head -c 1M /dev/urandom > $LAB/salt/file && saltern files push $LAB/salt")?;
+    shell.run(
+        "mkdir $LAB/salt && head -c 1M /dev/urandom > $LAB/salt/file && \
+         saltern files push $LAB/salt",
+    )?;
 
     let mut session = rogue(&world, "reader").await?;
     shell.until("saltern key accept reader")?;
     while !matches!(session.receiver.recv().await?, ToMinion::Grant(_)) {}
 
     ask(&mut session, 0, FileCall::Revisions).await?;
-    let FileAnswer::Revisions(revisions) = next_answer(&mut session).await? else { bail!("no revisions") };
+    let FileAnswer::Revisions(revisions) = next_answer(&mut session).await? else {
+        bail!("no revisions")
+    };
     let revision = revisions.files.into_values().next().context("no environment")?;
 
     // The pause gives a master that would read all parts at once the time to do so.

@@ -1,5 +1,5 @@
-//! A batch command outlives the terminal that started it and the master that led: `-b 10%` goes on to its end, never on more
-//! than a tenth of its minions at one time, and each runs it once.
+//! A batch command outlives the terminal that started it and the master that led: `-b 10%` goes on
+//! to its end, never on more than a tenth of its minions at one time, and each runs it once.
 //!
 //! The command itself records when it began and ended, on each machine that runs it.
 
@@ -24,7 +24,10 @@ fn started(log: &Path) -> anyhow::Result<usize> {
     Ok(execution_log::read(log)?.len())
 }
 
-async fn until(what: &str, mut met: impl AsyncFnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+async fn until(
+    what: &str,
+    mut met: impl AsyncFnMut() -> anyhow::Result<bool>,
+) -> anyhow::Result<()> {
     let look = async {
         while !met().await? {
             tokio::time::sleep(Duration::from_millis(30)).await;
@@ -39,17 +42,20 @@ fn stands(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal() -> anyhow::Result<()> {
+async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal()
+-> anyhow::Result<()> {
     let mut world = World::up(3, MINIONS).await?;
     let file = world.dir.path().join("marks");
-    // Minions beyond a number wait, so that the batch is under way at each step below on any machine.
+    // Minions beyond a number wait, so that the batch is under way at each step below on any
+    // machine.
     let limit = world.dir.path().join("limit");
     let allow = |minions: usize| std::fs::write(&limit, minions.to_string());
     allow(2 * WIDTH)?;
     let marks = file.display();
     let allowed = limit.display();
     let wait = format!(
-        "place=$(grep -c start {marks}); while sleep 0.3 && [ -e {allowed} ]; do [ $place -gt 0$(cat {allowed}) ] || break; done"
+        "place=$(grep -c start {marks}); while sleep 0.3 && [ -e {allowed} ]; \
+         do [ $place -gt 0$(cat {allowed}) ] || break; done"
     );
     let script = execution_log::record(&file, &wait);
     let mut terminal = Command::new(&world.cluster.fleet.binaries().cli)
@@ -69,7 +75,8 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let survivors: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     ensure!(begun < MINIONS, "it was over before its leader died");
 
-    // Another master leads, and what was begun goes on. A pause holds it back, whichever master leads.
+    // Another master leads, and what was begun goes on. A pause holds it back, whichever master
+    // leads.
     let mut client = world.cluster.client_of(&survivors);
     allow(begun + WIDTH)?;
     until("it to go on", async || Ok(started(&file)? >= begun + WIDTH)).await?;
@@ -77,7 +84,8 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     ensure!(paused.status.success(), "{}", said(&paused));
     allow(MINIONS)?;
     until("those who have it to be through", async || {
-        stands(&jobs::look_up(&mut client, jid).await?).map(|batch| batch.status.paused && batch.running == 0)
+        stands(&jobs::look_up(&mut client, jid).await?)
+            .map(|batch| batch.status.paused && batch.running == 0)
     })
     .await?;
     let view = jobs::look_up(&mut client, jid).await?;
@@ -96,8 +104,10 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     overlap::check(&jid.to_string(), WIDTH as u64, &execution_log::read(&file)?)?;
 
     // One that fails ends it for those whose turn has not come, and each minion's state says why.
-    let failing =
-        world.saltern(&survivors, &["run", "*", "-b", "2", "--failhard", "cmd.run", "exit 3", "-o", "json"])?;
+    let failing = world.saltern(
+        &survivors,
+        &["run", "*", "-b", "2", "--failhard", "cmd.run", "exit 3", "-o", "json"],
+    )?;
     ensure!(failing.status.code() == Some(1), "{}", said(&failing));
     let document: serde_json::Value = serde_json::from_slice(&failing.stdout)?;
     let missing = document["missing"].as_array().context("those who are missing")?;

@@ -1,7 +1,9 @@
-//! Batch jobs over three hundred minions, through the deaths of the leader and of the terminal that started them.
+//! Batch jobs over three hundred minions, through the deaths of the leader and of the terminal that
+//! started them.
 //!
-//! How many ran a job at one time is counted by the minions themselves, where they run it: all of them are in one process, which
-//! notes a beginning before the job begins and an end before any master hears of it. What masters say of turns is not believed.
+//! How many ran a job at one time is counted by the minions themselves, where they run it: all of
+//! them are in one process, which notes a beginning before the job begins and an end before any
+//! master hears of it. What masters say of turns is not believed.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, said, swarm};
@@ -9,8 +11,8 @@ use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::Swarm;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobView};
-use saltern_wire::job::Progress;
 use saltern_wire::batch::{Batch, BatchView, EndReason};
+use saltern_wire::job::Progress;
 use saltern_wire::testing::swarm::Mark;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -41,10 +43,13 @@ impl Stage {
             }
             anyhow::Ok(())
         };
-        tokio::time::timeout(SETTLE, look).await.with_context(|| format!("waited for {count} to begin {jid}"))?
+        tokio::time::timeout(SETTLE, look)
+            .await
+            .with_context(|| format!("waited for {count} to begin {jid}"))?
     }
 
-    /// Kills the leader, as soon as `met` by the job at every master that is left; starts it again and waits until it serves.
+    /// Kills the leader, as soon as `met` by the job at every master that is left; starts it again
+    /// and waits until it serves.
     async fn kill_leader(&mut self) -> anyhow::Result<usize> {
         let leader = self.world.leader(0).await?;
         self.world.kill_master(leader)?;
@@ -82,7 +87,9 @@ impl Stage {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(SETTLE, look).await.with_context(|| format!("waited for {jid} to be {what}"))
+        tokio::time::timeout(SETTLE, look)
+            .await
+            .with_context(|| format!("waited for {jid} to be {what}"))
     }
 
     /// Waits until every minion is settled at a master that was not killed.
@@ -126,14 +133,21 @@ async fn a_tenth_at_a_time_to_the_end(stage: &mut Stage) -> anyhow::Result<()> {
         .spawn()?;
     let opened = async {
         loop {
-            let page = stage.world.cluster.client(0).get::<JobPage>("/v1/jobs", "active=true").await?.value;
+            let page = stage
+                .world
+                .cluster
+                .client(0)
+                .get::<JobPage>("/v1/jobs", "active=true")
+                .await?
+                .value;
             if let Some(job) = page.jobs.first() {
                 return anyhow::Ok(job.jid);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let jid = tokio::time::timeout(SETTLE, opened).await.context("waited for the job to be opened")??;
+    let jid =
+        tokio::time::timeout(SETTLE, opened).await.context("waited for the job to be opened")??;
     stage.begun(jid, 2 * WIDTH).await?;
     terminal.kill()?;
     terminal.wait()?;
@@ -145,7 +159,8 @@ async fn a_tenth_at_a_time_to_the_end(stage: &mut Stage) -> anyhow::Result<()> {
     ensure!(view.returns.values().all(|returned| returned.success));
     let mark = stage.mark(jid).await?;
     println!(
-        "{} of {MINIONS} ran it in {:.1} s, {} at one time at most; {begun} had begun when the leader died",
+        "{} of {MINIONS} ran it in {:.1} s, {} at one time at most; \
+         {begun} had begun when the leader died",
         mark.count,
         (mark.last_us - mark.first_us) as f64 / 1e6,
         mark.most
@@ -155,7 +170,8 @@ async fn a_tenth_at_a_time_to_the_end(stage: &mut Stage) -> anyhow::Result<()> {
     stage.start(killed).await
 }
 
-/// `--batch-wait` holds places back through the death of the leader, and `--failhard` ends a job at its first failure.
+/// `--batch-wait` holds places back through the death of the leader, and `--failhard` ends a job at
+/// its first failure.
 async fn places_rest_and_a_failure_ends_it(stage: &mut Stage) -> anyhow::Result<()> {
     const FEW: u32 = 60;
     const REST: Duration = Duration::from_millis(1500);
@@ -170,7 +186,10 @@ async fn places_rest_and_a_failure_ends_it(stage: &mut Stage) -> anyhow::Result<
     ensure!(view.returns.len() == FEW as usize && view.missing.is_empty(), "{:?}", view.missing);
     let mark = stage.mark(jid).await?;
     let took = Duration::from_micros(mark.last_us - mark.first_us);
-    println!("{FEW} in fours of 15, resting {REST:?} between them: {took:?}, {} at one time at most", mark.most);
+    println!(
+        "{FEW} in fours of 15, resting {REST:?} between them: {took:?}, {} at one time at most",
+        mark.most
+    );
     ensure!(mark.count == u64::from(FEW) && mark.most <= 15, "{mark:?}");
     ensure!(took >= 3 * REST, "places did not rest: {took:?}");
     stage.start(killed).await?;
@@ -179,9 +198,15 @@ async fn places_rest_and_a_failure_ends_it(stage: &mut Stage) -> anyhow::Result<
     job.batch = Some(Batch { size, wait_ms: 0, failhard: true });
     let view = jobs::run(&mut stage.world.cluster.client(0), &job, SETTLE).await?;
     let skipped = view.missing.iter().filter(|missing| missing.state == Progress::Skipped).count();
-    ensure!(skipped == view.missing.len() && skipped + view.returns.len() == MINIONS, "{:?}", view.missing.first());
+    ensure!(
+        skipped == view.missing.len() && skipped + view.returns.len() == MINIONS,
+        "{:?}",
+        view.missing.first()
+    );
     ensure!(skipped >= MINIONS - 2 * 15, "{skipped} were skipped");
-    ensure!(view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Failhard));
+    ensure!(
+        view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Failhard)
+    );
     Ok(())
 }
 
@@ -194,8 +219,11 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
     stage.begun(jid, WIDTH + 1).await?;
     stage.saltern(NONE_KILLED, &["job", "pause", &name])?;
     let killed = stage.kill_leader().await?;
-    let batch =
-        stage.stands(killed, jid, "paused and at rest", |batch| batch.status.paused && batch.running == 0).await?;
+    let batch = stage
+        .stands(killed, jid, "paused and at rest", |batch| {
+            batch.status.paused && batch.running == 0
+        })
+        .await?;
     ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
     let begun = stage.mark(jid).await?.count;
     ensure!(begun + u64::from(batch.held) == MINIONS as u64, "{begun} began, {batch:?}");
@@ -210,11 +238,20 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
     let killed = stage.kill_leader().await?;
     let view = stage.done(killed, jid).await?;
     let spared = view.missing.iter().filter(|missing| missing.state == Progress::Killed).count();
-    ensure!(spared == view.missing.len() && spared + view.returns.len() == MINIONS, "{:?}", view.missing.first());
-    ensure!(view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Killed));
+    ensure!(
+        spared == view.missing.len() && spared + view.returns.len() == MINIONS,
+        "{:?}",
+        view.missing.first()
+    );
+    ensure!(
+        view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Killed)
+    );
     let mark = stage.mark(jid).await?;
     println!("ended after {} of {MINIONS}, {} at one time at most", mark.count, mark.most);
-    ensure!(spared > 0 && mark.count <= (MINIONS - spared) as u64 + WIDTH, "{mark:?}, {spared} were spared");
+    ensure!(
+        spared > 0 && mark.count <= (MINIONS - spared) as u64 + WIDTH,
+        "{mark:?}, {spared} were spared"
+    );
     ensure!(mark.most <= WIDTH, "{mark:?}");
     stage.start(killed).await
 }

@@ -1,4 +1,5 @@
-//! P17 on real processes: a batch of one runs on one host at a time, although the first host hears the offer and cannot answer.
+//! P17 on real processes: a batch of one runs on one host at a time, although the first host hears
+//! the offer and cannot answer.
 
 use crate::support::namespace;
 use crate::support::packet_filter;
@@ -7,13 +8,15 @@ use saltern_history::overlap;
 use saltern_jepsen::real::{CALM, SETTLE, Wish, World, eventually, execution_log};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::Submit;
-use saltern_wire::job::Progress;
 use saltern_wire::batch::{Batch, BatchSize};
+use saltern_wire::job::Progress;
 use std::path::Path;
 
-const TEST: &str = "jobs::batch_slot::a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one";
+const TEST: &str =
+    "jobs::batch_slot::a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one";
 
-/// Keeps the second minion on its session on a busy machine, because it cannot open another one while packets are dropped.
+/// Keeps the second minion on its session on a busy machine, because it cannot open another one
+/// while packets are dropped.
 const PATIENT_MINIONS: &str = "ping_timeout_ms: 30000\nkeepalive_silence_ms_max: 30000\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,17 +39,24 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     let probe = world.dir.path().join("probe");
     jobs::run(&mut client, &batch_of_one(&probe, "true"), SETTLE).await?;
     let order = execution_log::read(&probe)?;
-    let [first, second] = &order[..] else { anyhow::bail!("expected two executions, found {order:?}") };
+    let [first, second] = &order[..] else {
+        anyhow::bail!("expected two executions, found {order:?}")
+    };
     let cut_off = world.cluster.fleet.minions.iter().find(|minion| minion.id == first.minion);
-    let cut_off = cut_off.and_then(|minion| minion.process.as_ref()).context("the first minion runs")?;
+    let cut_off =
+        cut_off.and_then(|minion| minion.process.as_ref()).context("the first minion runs")?;
 
-    // The command runs for as long as `hold` exists, so a first host that starts it is still running when its slot expires.
+    // The command runs for as long as `hold` exists, so a first host that starts it is still
+    // running when its slot expires.
     let log = world.dir.path().join("executions");
     let hold = world.dir.path().join("hold");
     std::fs::write(&hold, "")?;
     let script = format!("while [ -e '{}' ]; do sleep 0.1; done", hold.display());
     drop_outgoing_packets(cut_off.id(), world.cluster.fleet.ports().session)?;
-    let jid = jobs::submit(&mut client, &Submit { ttl_ms: Some(5_000), ..batch_of_one(&log, &script) }).await?.jid;
+    let jid =
+        jobs::submit(&mut client, &Submit { ttl_ms: Some(5_000), ..batch_of_one(&log, &script) })
+            .await?
+            .jid;
 
     eventually(async || {
         let executions = execution_log::read(&log)?;
@@ -60,7 +70,10 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     std::fs::remove_file(&hold)?;
     let executions = eventually(async || {
         let executions = execution_log::read(&log)?;
-        ensure!(executions.iter().all(|execution| execution.end > execution.start), "still running: {executions:?}");
+        ensure!(
+            executions.iter().all(|execution| execution.end > execution.start),
+            "still running: {executions:?}"
+        );
         Ok(executions)
     })
     .await?;
@@ -71,13 +84,17 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     packet_filter::heal()?;
     eventually(async || {
         let said = std::fs::read_to_string(cut_off.log())?;
-        ensure!(said.contains("did not start a batched job"), "the first host's claim was not denied");
+        ensure!(
+            said.contains("did not start a batched job"),
+            "the first host's claim was not denied"
+        );
         Ok(())
     })
     .await?;
 
     let view = jobs::wait(&mut client, jid, SETTLE).await?;
-    let missing: Vec<_> = view.missing.iter().map(|missing| (missing.minion.as_str(), missing.state)).collect();
+    let missing: Vec<_> =
+        view.missing.iter().map(|missing| (missing.minion.as_str(), missing.state)).collect();
     assert_eq!(missing, [(first.minion.as_str(), Progress::Expired)]);
     assert_eq!(execution_log::read(&log)?.len(), 1);
     Ok(())
@@ -86,17 +103,25 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
 /// Builds a job that runs `script` on one minion at a time and records that in `log`.
 fn batch_of_one(log: &Path, script: &str) -> Submit {
     let batch = Batch { size: BatchSize::Minions(1), wait_ms: 0, failhard: false };
-    Submit { batch: Some(batch), ..jobs::for_all("cmd.run", &[execution_log::record(log, script).into()]) }
+    Submit {
+        batch: Some(batch),
+        ..jobs::for_all("cmd.run", &[execution_log::record(log, script).into()])
+    }
 }
 
-/// Drops what the process `pid` sends on its TCP connections, and every new connection to `session_port`.
+/// Drops what the process `pid` sends on its TCP connections, and every new connection to
+/// `session_port`.
 ///
 /// All minions share one address, so only its source ports tell a minion's packets from the others.
 fn drop_outgoing_packets(pid: u32, session_port: u16) -> anyhow::Result<()> {
-    let sockets = packet_filter::tool("ss").arg("-Htnp").output().context("cannot run ss: install iproute2")?;
+    let sockets = packet_filter::tool("ss")
+        .arg("-Htnp")
+        .output()
+        .context("cannot run ss: install iproute2")?;
     let sockets = String::from_utf8(sockets.stdout)?;
 
-    let mut rules = format!("tcp dport {session_port} tcp flags & (syn | ack) == syn counter drop\n");
+    let mut rules =
+        format!("tcp dport {session_port} tcp flags & (syn | ack) == syn counter drop\n");
     for line in sockets.lines().filter(|line| line.contains(&format!("pid={pid},"))) {
         let local = line.split_whitespace().nth(3).and_then(|address| address.rsplit_once(':'));
         let (address, port) = local.with_context(|| format!("no local address in {line:?}"))?;

@@ -12,13 +12,18 @@ const MINIONS: usize = 12;
 const JOBS: usize = 14;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_taken_by_any_master_reaches_minions_of_each_and_is_the_same_at_all_three() -> anyhow::Result<()> {
+async fn a_job_taken_by_any_master_reaches_minions_of_each_and_is_the_same_at_all_three()
+-> anyhow::Result<()> {
     let world = spread_over_all_masters().await?;
     for taker in 0..3 {
         let mut client = world.cluster.client(taker);
-        let view = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20)).await?;
+        let view =
+            jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20))
+                .await?;
         assert_eq!(view.returns.len(), MINIONS, "through master {}: {:?}", taker + 1, view.missing);
-        assert!(view.returns.values().all(|returned| returned.value == serde_json::Value::Bool(true)));
+        assert!(
+            view.returns.values().all(|returned| returned.value == serde_json::Value::Bool(true))
+        );
         for asked in 0..3 {
             let mut client = world.cluster.client(asked);
             let same = jobs::wait(&mut client, view.summary.jid, Duration::from_secs(20)).await?;
@@ -28,8 +33,9 @@ async fn a_job_taken_by_any_master_reaches_minions_of_each_and_is_the_same_at_al
     Ok(())
 }
 
-/// A fleet with a minion on each master. Minions choose by a hash of their name and the master's address, which differs from
-/// run to run; with so many of them one try in forty leaves a master without.
+/// A fleet with a minion on each master. Minions choose by a hash of their name and the master's
+/// address, which differs from run to run; with so many of them one try in forty leaves a master
+/// without.
 async fn spread_over_all_masters() -> anyhow::Result<World> {
     let mut attached = BTreeSet::new();
     for _ in 0..5 {
@@ -68,7 +74,8 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
         };
         let survivors: Vec<usize> = (0..3).filter(|other| *other != number).collect();
         let takers = match victim {
-            // The one that dies takes jobs as long as it lives; the client goes on to another by itself.
+            // The one that dies takes jobs as long as it lives; the client goes on to another by
+            // itself.
             Victim::Taker => vec![number, survivors[0], survivors[1]],
             Victim::Leader | Victim::Follower | Victim::MasterOfAMinion => survivors.clone(),
         };
@@ -93,7 +100,8 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_all_masters_died_nothing_acknowledged_is_missing_and_the_jobs_complete() -> anyhow::Result<()> {
+async fn after_all_masters_died_nothing_acknowledged_is_missing_and_the_jobs_complete()
+-> anyhow::Result<()> {
     let mut world = World::up(3, 8).await?;
     let mut burst = world.burst("power", 0.5)?;
     let mut client = world.cluster.client_of(&[0, 1, 2]);

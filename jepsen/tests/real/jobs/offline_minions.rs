@@ -1,4 +1,5 @@
-//! Minions that are away while jobs are submitted: each gets what is still its own when it comes back, and nothing else.
+//! Minions that are away while jobs are submitted: each gets what is still its own when it comes
+//! back, and nothing else.
 
 use saltern_jepsen::real::{SETTLE, World, said};
 use saltern_lab::fleet::jobs;
@@ -9,10 +10,11 @@ use saltern_wire::target::TargetKind;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// One minion is away, one comes back too late for a job that did not wait, one is deleted meanwhile. The master that took the
-/// jobs is dead by the time they come back.
+/// One minion is away, one comes back too late for a job that did not wait, one is deleted
+/// meanwhile. The master that took the jobs is dead by the time they come back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_that_is_not() -> anyhow::Result<()> {
+async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_that_is_not()
+-> anyhow::Result<()> {
     let mut world = World::up(3, 3).await?;
     for minion in &mut world.cluster.fleet.minions {
         minion.process.take().ok_or_else(|| anyhow::anyhow!("{} runs", minion.id))?.kill();
@@ -29,7 +31,10 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
     let deleted = world.saltern(&[0], &["key", "delete", "minion-3", "-y"])?;
     assert!(deleted.status.success(), "{}", said(&deleted));
     let view = jobs::wait(&mut client, short, SETTLE).await?;
-    assert_eq!(view.missing.iter().map(|missing| missing.state).collect::<Vec<_>>(), [Progress::Expired]);
+    assert_eq!(
+        view.missing.iter().map(|missing| missing.state).collect::<Vec<_>>(),
+        [Progress::Expired]
+    );
     world.kill_master(0)?;
     let mut client = world.cluster.client_of(&[1, 2]);
     for number in 0..3 {
@@ -40,7 +45,8 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
     assert_eq!(view.summary.state, JobState::Done, "{view:?}");
     let returned: Vec<&str> = view.returns.keys().map(|minion| minion.as_str()).collect();
     assert_eq!(returned, ["minion-1", "minion-2"]);
-    let missing: Vec<_> = view.missing.iter().map(|missing| (missing.minion.as_str(), missing.state)).collect();
+    let missing: Vec<_> =
+        view.missing.iter().map(|missing| (missing.minion.as_str(), missing.state)).collect();
     assert_eq!(missing, [("minion-3", Progress::Unreachable)]);
     // The deleted one has enrolled anew. Accepted, it works, and is asked for nothing of its past.
     let pending = |keys: &Vec<KeyView>| keys.iter().any(|key| key.state == KeyState::Pending);

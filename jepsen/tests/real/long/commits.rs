@@ -1,4 +1,5 @@
-//! The part of the attack list that sends commits. With development builds it takes several minutes.
+//! The part of the attack list that sends commits. With development builds it takes several
+//! minutes.
 
 use crate::security::attack::withstands;
 use saltern_jepsen::attack::cost::entrances::Input;

@@ -1,4 +1,5 @@
-//! Pillar from real Vault, sops, gpg and HTTP; and secrets through everything that can happen to masters.
+//! Pillar from real Vault, sops, gpg and HTTP; and secrets through everything that can happen to
+//! masters.
 
 use crate::states::pillar::{Lab, ask};
 use crate::support::backup_steps::{master_command, restore};
@@ -44,7 +45,9 @@ mined: {{ salt.saltutil.runner('mine.get', tgt='*', fun='word') | json }}";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> Result<()> {
     let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
-    let path = lab.run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH")).context("run ops/setup --all")?;
+    let path = lab
+        .run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH"))
+        .context("run ops/setup --all")?;
     let free = || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
     let vault = free()?;
     let web = free()?;
@@ -59,28 +62,55 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
             &Default::default(),
         )
     };
-    let server =
-        serve(format!("vault server -dev -dev-no-store-token -dev-root-token-id=root -dev-listen-address={vault}"))?;
-    let _web = serve(format!("python3 -m http.server -d {}/www -b {} {}", dir.display(), web.ip(), web.port()))?;
+    let server = serve(format!(
+        "vault server -dev -dev-no-store-token -dev-root-token-id=root -dev-listen-address={vault}"
+    ))?;
+    let _web = serve(format!(
+        "python3 -m http.server -d {}/www -b {} {}",
+        dir.display(),
+        web.ip(),
+        web.port()
+    ))?;
     lab.write("www/Linux/minion-1", r#"{"web": "from-http"}"#)?;
     lab.write("prod/top.sls", "prod: {'*': [stage]}")?;
     lab.write("prod/stage.sls", "stage: from-prod")?;
     lab.write("inventory.json", r#"{"team": "blue"}"#)?;
-    lab.until(&format!("{tools}; curl -f http://{web} && vault kv put secret/minions/minion-1 second=from-kv2"))?;
+    lab.until(&format!(
+        "{tools}; curl -f http://{web} && vault kv put secret/minions/minion-1 second=from-kv2"
+    ))?;
     lab.run(&format!("{tools}; {ENCRYPT}\n{FILL_VAULT}"))?;
     lab.world.cluster.fleet.masters[0].environment.extend([("PATH".into(), path)]);
     configure(&mut lab, 0, "gpg_keydir: $LAB/keys\npillar_roots: {prod: [$LAB/prod]}\n").await?;
-    lab.until("saltern pillar show minion-1 | grep from-prod").context("the top file of a watched directory counts")?;
+    lab.until("saltern pillar show minion-1 | grep from-prod")
+        .context("the top file of a watched directory counts")?;
     lab.push("pillar", &[("top.sls", "base: {'*': [sops]}")])?;
-    lab.says("saltern pillar show minion-1", 0, &["from-sops"]).context("without pillar_host_access")?;
-    configure(&mut lab, 0, &SOURCES.replace("VAULT", &vault.to_string()).replace("WEB", &web.to_string())).await?;
+    lab.says("saltern pillar show minion-1", 0, &["from-sops"])
+        .context("without pillar_host_access")?;
+    configure(
+        &mut lab,
+        0,
+        &SOURCES.replace("VAULT", &vault.to_string()).replace("WEB", &web.to_string()),
+    )
+    .await?;
     lab.run("salt minion-1 mine.send word from-mine mine_function=test.echo")?;
     lab.push("pillar", &[("top.sls", "base: {'*': [gpg, sops, plain]}"), ("plain.sls", PLAIN)])?;
-    let all = ["from-gpg", "from-sops", "from-host", "from-mine", "for-minion-1", "from-http", "from-kv2", "from-kv1"];
+    let all = [
+        "from-gpg",
+        "from-sops",
+        "from-host",
+        "from-mine",
+        "for-minion-1",
+        "from-http",
+        "from-kv2",
+        "from-kv1",
+    ];
     lab.says("salt minion-1 pillar.items unmask=True", 0, &all)?;
     lab.says("saltern pillar explain minion-1 nested:first", 0, &["ext_pillar 5 (vault)"])?;
     lab.says(
-        &format!("{tools}; vault kv put old/blue first=newer; salt minion-1 pillar.get nested unmask=True"),
+        &format!(
+            "{tools}; vault kv put old/blue first=newer; \
+             salt minion-1 pillar.get nested unmask=True"
+        ),
         0,
         &["newer"],
     )?;
@@ -100,20 +130,32 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         )?;
         lab.says("! saltern pillar show minion-1", 0, &[place, cause]).map(drop)
     };
-    fails(r#"echo '{"team": "../secret"}' > inventory.json"#, "ext_pillar 5", "one part of a path")?;
+    fails(
+        r#"echo '{"team": "../secret"}' > inventory.json"#,
+        "ext_pillar 5",
+        "one part of a path",
+    )?;
     fails("echo no-such-token | saltern secret set vault/token", "ext_pillar 4", "status 403")?;
     server.kill();
     fails("true", "ext_pillar 4", "curl ended with")?;
     fails("rm www/Linux/minion-1", "ext_pillar 3", "status 404")?;
     fails("echo [] > inventory.json", "ext_pillar 2", "not a map")?;
     fails("ln -sf /dev/zero inventory.json", "ext_pillar 2", "it writes more than")?;
-    lab.says("cd $LAB; rm inventory.json; mkfifo inventory.json; ! salt minion-1 pillar.ls", 0, &["ext_pillar 2"])?;
+    lab.says(
+        "cd $LAB; rm inventory.json; mkfifo inventory.json; ! salt minion-1 pillar.ls",
+        0,
+        &["ext_pillar 2"],
+    )?;
     fails(
         "sed -i s/^encrypted:/forged:/ pillar/sops.sls; saltern files push --pillar pillar",
         "sops.sls:1",
         "sops ended with",
     )?;
-    fails("sed -i 6d pillar/gpg.sls; saltern files push --pillar pillar", "gpg.sls:", "gpg ended with")?;
+    fails(
+        "sed -i 6d pillar/gpg.sls; saltern files push --pillar pillar",
+        "gpg.sls:",
+        "gpg ended with",
+    )?;
     lab.run("gpgconf --homedir $LAB/keys --kill gpg-agent").map(drop)
 }
 
@@ -123,8 +165,16 @@ const CROWD: usize = 10;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering() -> Result<()> {
     let mut lab = Lab::up(Wish { masters: 1, minions: CROWD, ..Wish::default() }).await?;
-    configure(&mut lab, 0, "pillar_timeout_seconds: 2\next_pillar: [cmd_yaml: 'cd $LAB; id=%s; . ./source']\n").await?;
-    lab.write("source", &format!("touch in-$id; until test $(ls -d in-* | wc -l) = {CROWD}; do sleep .3; done"))?;
+    configure(
+        &mut lab,
+        0,
+        "pillar_timeout_seconds: 2\next_pillar: [cmd_yaml: 'cd $LAB; id=%s; . ./source']\n",
+    )
+    .await?;
+    lab.write(
+        "source",
+        &format!("touch in-$id; until test $(ls -d in-* | wc -l) = {CROWD}; do sleep .3; done"),
+    )?;
     lab.run("salt '*' test.ping && salt '*' saltutil.refresh_pillar")?;
 
     let minion = Socket::of(&lab.world.cluster.fleet.minions[0].data());
@@ -146,8 +196,12 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
     let said = lab.says("! saltern pillar show minion-1 2>&1", 0, &["(secret) (secret)"])?;
     ensure!(said.len() < 1500 && !said.contains(['Z', '9']), "{said}");
 
-    let endless = "{% set s = 'x' * 9000000 %}{% for _ in range(99999) %}{% do s.upper() %}{% endfor %}";
-    lab.write("pillar/top.sls", &format!("{{% if grains.id == 'minion-1' %}}{endless}{{% endif %}}"))?;
+    let endless =
+        "{% set s = 'x' * 9000000 %}{% for _ in range(99999) %}{% do s.upper() %}{% endfor %}";
+    lab.write(
+        "pillar/top.sls",
+        &format!("{{% if grains.id == 'minion-1' %}}{endless}{{% endif %}}"),
+    )?;
     // On a busy machine even the check of the syntax may meet the limit.
     lab.until("saltern files push --pillar $LAB/pillar")?;
     lab.says("! salt minion-1 pillar.ls", 0, &["the templates have not ended after 2 s"]).map(drop)
@@ -179,12 +233,21 @@ const RUN: &str = "touch $LAB/waits; until test -e $LAB/go; do sleep .1; done: c
 $LAB/out: {file.managed: [source: 'salt://out.jinja', template: jinja]}";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_its_pillar() -> Result<()> {
+async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_its_pillar()
+-> Result<()> {
     let mut lab = Lab::up(Wish { masters: 3, minions: 1, ..Wish::default() }).await?;
-    lab.run("echo value-of-a | saltern secret set a --minion '*' && saltern cluster rotate-secrets --yes")?;
-    lab.run("echo former-of-b | saltern secret set b && saltern secret give b --minion 'minion-*'")?;
+    lab.run(
+        "echo value-of-a | saltern secret set a --minion '*' && \
+         saltern cluster rotate-secrets --yes",
+    )?;
+    lab.run(
+        "echo former-of-b | saltern secret set b && saltern secret give b --minion 'minion-*'",
+    )?;
     lab.push("pillar", &[("top.sls", "base: {'*': [all]}"), ("all.sls", LARGE)])?;
-    lab.push("salt", &[("run.sls", RUN), ("out.jinja", "{{ pillar.both }} {{ pillar.large | join | length }}")])?;
+    lab.push(
+        "salt",
+        &[("run.sls", RUN), ("out.jinja", "{{ pillar.both }} {{ pillar.large | join | length }}")],
+    )?;
     lab.start("minion-1 state.apply run")?;
     lab.until("test -e $LAB/waits && echo value-of-b | saltern secret set b")?;
     let its_master = lab.world.master_of(0, "minion-1").await?;
@@ -194,8 +257,8 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     lab.until("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
     lab.until("saltern doctor --no-local | grep 'its settings differ'")?;
 
-    let arrive =
-        "rm $LAB/out; salt minion-1 state.apply run queue=True && grep -x 'value-of-a value-of-b 1500000' $LAB/out";
+    let arrive = "rm $LAB/out; salt minion-1 state.apply run queue=True && \
+                  grep -x 'value-of-a value-of-b 1500000' $LAB/out";
     lab.says(
         "saltern cluster remove master-3 --yes",
         0,
@@ -203,11 +266,20 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     )?;
     lab.run(arrive)?;
     lab.run("saltern snapshot save $LAB/archive")?;
-    let cluster = lab.world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster;
+    let cluster = lab
+        .world
+        .cluster
+        .client(0)
+        .get::<ClusterStatus>("/v1/cluster/status", "")
+        .await?
+        .value
+        .cluster;
     (0..3).try_for_each(|master| lab.world.kill_master(master))?;
     let cluster = cluster.to_string();
     let root_key = lab.world.cluster.fleet.root_key();
-    let words = [["recover", "apply", "--confirm", &cluster], root_key.each_ref().map(String::as_str)].concat();
+    let words =
+        [["recover", "apply", "--confirm", &cluster], root_key.each_ref().map(String::as_str)]
+            .concat();
     let recovered = master_command(&lab.world, 0, &words)?;
     ensure!(recovered.status.success(), "{}", said(&recovered));
     start(&mut lab, 0).await?;
@@ -220,20 +292,31 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     restore(&lab.world, 0, &archive)?;
     start(&mut lab, 0).await?;
     lab.run(arrive)?;
-    lab.says("saltern secret delete b --yes; ! salt minion-1 state.apply run", 0, &["all.sls:1: no secret 'b'"])?;
+    lab.says(
+        "saltern secret delete b --yes; ! salt minion-1 state.apply run",
+        0,
+        &["all.sls:1: no secret 'b'"],
+    )?;
 
     lab.world.kill_master(0)?;
     fs::remove_dir_all(&data)?;
-    let stolen = master_command(&lab.world, 0, &["restore", &archive.to_string_lossy(), "--practice"])?;
+    let stolen =
+        master_command(&lab.world, 0, &["restore", &archive.to_string_lossy(), "--practice"])?;
     ensure!(stolen.status.success(), "{}", said(&stolen));
     start(&mut lab, 0).await?;
-    lab.says("saltern doctor --no-local", 1, &["the secret a does not open", "the secret b does not open"]).map(drop)
+    lab.says(
+        "saltern doctor --no-local",
+        1,
+        &["the secret a does not open", "the secret b does not open"],
+    )
+    .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mine_that_does_not_answer_starts_no_run() -> Result<()> {
     let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
-    let sls = "{% do salt['cmd.shell']('touch $LAB/waits; until test -e $LAB/go; do sleep .1; done') %}
+    let sls =
+        "{% do salt['cmd.shell']('touch $LAB/waits; until test -e $LAB/go; do sleep .1; done') %}
 touch $LAB/started{{ salt['mine.get']('*', 'word') | join }}: cmd.run";
     lab.push("salt", &[("peers.sls", sls)])?;
     let jid = lab.start("minion-1 state.apply peers")?;
@@ -244,6 +327,8 @@ touch $LAB/started{{ salt['mine.get']('*', 'word') | join }}: cmd.run";
         lab.world.cluster.fleet.minions[0].data().display()
     ))?;
     start(&mut lab, 0).await?;
-    lab.until(&format!("saltern job show {jid} | grep 'peers.sls:2: mine.get: .*no master answered'"))?;
+    lab.until(&format!(
+        "saltern job show {jid} | grep 'peers.sls:2: mine.get: .*no master answered'"
+    ))?;
     lab.run("! test -e $LAB/started").map(drop)
 }

@@ -1,4 +1,5 @@
-//! A plan keeps its pillar and its revision for as long as they are usable, and holds for requisites, directories and edits.
+//! A plan keeps its pillar and its revision for as long as they are usable, and holds for
+//! requisites, directories and edits.
 
 use crate::support::shell::Shell;
 use saltern_jepsen::real::World;
@@ -27,7 +28,9 @@ saltern files push pillar --pillar --env dev
 async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     let world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
-    let says = |line: &str, code, parts: &[&str]| shell.says(&format!("set -e; cd $LAB; {line}"), code, parts);
+    let says = |line: &str, code, parts: &[&str]| {
+        shell.says(&format!("set -e; cd $LAB; {line}"), code, parts)
+    };
     let run = |line: &str| says(line, 0, &[]);
     let plan = |parts: &[&str]| {
         let printed = says("saltern plan '*' 2>&1", 0, parts)?;
@@ -35,7 +38,10 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
         anyhow::Ok(printed.rsplit(": ").next().unwrap_or_default().to_owned())
     };
     let push_often = |environment| {
-        run(&format!("for n in $(seq 21); do echo $n > salt/n; saltern files push salt --env {environment}; done"))
+        run(&format!(
+            "for n in $(seq 21); do echo $n > salt/n; saltern files push salt --env {environment}; \
+             done"
+        ))
     };
     run(TREES)?;
     let apply = plan(&[])?;
@@ -47,7 +53,8 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     run(&apply)?;
     assert_eq!(run("cat host/{port,notes,log} | xargs")?, "80 one a80 b80 drain watch listen");
 
-    run("rm host/log; echo two > host/site/index; echo second-password | saltern secret set db --minion minion-1")?;
+    run("rm host/log; echo two > host/site/index; \
+         echo second-password | saltern secret set db --minion minion-1")?;
     let apply = plan(&["intended: file.managed", "drift: file.recurse", "+(secret)"])?;
     run("touch host/site/upload; echo third-password | saltern secret set db --minion minion-1")?;
     says(&apply, 1, &["refused: file.recurse", "asks for something else than in the plan"])?;
@@ -58,7 +65,8 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
 
     let apply = plan(&[])?;
     push_often("base")?;
-    says(&apply, 1, &["of files/base is no longer usable: start again from the current one"]).map(drop)
+    says(&apply, 1, &["of files/base is no longer usable: start again from the current one"])
+        .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,7 +76,11 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
     shell.run(r#"cd $LAB; mkdir salt; echo "echo began >> $LAB/log; while test -d $LAB; do sleep 1; done: cmd.run" > salt/slow.sls"#)?;
     shell.run("saltern files push $LAB/salt")?;
     for (names, file, says) in [
-        ("x".repeat(5000), "minion-1/log", "sls_list and top_file may have 4096 bytes: use the top file"),
+        (
+            "x".repeat(5000),
+            "minion-1/log",
+            "sls_list and top_file may have 4096 bytes: use the top file",
+        ),
         ("slow".into(), "log", "began"),
         ("slow".into(), "minion-1/log", "those of an earlier start still run, or have just run"),
     ] {
@@ -91,7 +103,11 @@ async fn an_absent_minion_gets_each_deployment_with_other_arguments() -> anyhow:
     shell.run("saltern files push $LAB/salt")?;
     world.cluster.fleet.minions[0].process.take().expect("it runs").kill();
     for user in ["alice", "bob"] {
-        shell.says(&format!("saltern deploy -t 1 '*' offboard 'pillar={{user: {user}}}'"), 3, &[])?;
+        shell.says(
+            &format!("saltern deploy -t 1 '*' offboard 'pillar={{user: {user}}}'"),
+            3,
+            &[],
+        )?;
     }
     world.cluster.fleet.start_minion(0)?;
     shell.until("grep bob $LAB/log")?;

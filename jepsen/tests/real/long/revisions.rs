@@ -1,9 +1,11 @@
-//! Revisions of files while every master is replaced, a link breaks under a large pack, and the only copy rots.
+//! Revisions of files while every master is replaced, a link breaks under a large pack, and the
+//! only copy rots.
 
-use crate::support::backup_steps::{restore, save};
 use crate::files::revisions::steps::{
-    block, damage, everywhere, figure, has, noise, packs, push, repositories, says, try_push, unblock,
+    block, damage, everywhere, figure, has, noise, packs, push, repositories, says, try_push,
+    unblock,
 };
+use crate::support::backup_steps::{restore, save};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, eventually, said};
@@ -37,9 +39,13 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
         says(&world, asked, "cluster status -o table", "learner, lags in files").await?;
         unblock(&world, old)?;
         world.cluster.wait_for_voters(3).await?;
-        ensure!(revisions.iter().all(|revision| has(&world, old, revision)), "{name} votes without them");
+        ensure!(
+            revisions.iter().all(|revision| has(&world, old, revision)),
+            "{name} votes without them"
+        );
     }
-    let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status =
+        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.iter().all(|member| member.id.0 > 3), "{status:?}");
     Ok(())
 }
@@ -61,7 +67,9 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(SETTLE, begun).await.context("the loss of the repository went unnoticed")??;
+    tokio::time::timeout(SETTLE, begun)
+        .await
+        .context("the loss of the repository went unnoticed")??;
     eventually(async || {
         let log = fs::read_to_string(world.cluster.fleet.masters[1].dir.join("log"))?;
         ensure!(log.contains("fetching from master-1 failed: it does not answer"), "{log}");
@@ -78,11 +86,15 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow::Result<()> {
     let backups = tempfile::tempdir()?;
-    let master_extra =
-        format!("backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 1\n", backups.path().display());
-    let mut world = World::of(Wish { masters: 1, minions: 0, master_extra, ..Wish::default() }).await?;
+    let master_extra = format!(
+        "backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 1\n",
+        backups.path().display()
+    );
+    let mut world =
+        World::of(Wish { masters: 1, minions: 0, master_extra, ..Wish::default() }).await?;
     let shell = Shell::of(&world)?;
-    let in_backups = |line: &str| shell.until(&format!("cd {} && {line}", backups.path().display()));
+    let in_backups =
+        |line: &str| shell.until(&format!("cd {} && {line}", backups.path().display()));
     let revision = push(&world, 0, "the only copy")?;
     in_backups("grep -l files.pack *.archive")?;
     world.kill_master(0)?;
@@ -90,7 +102,13 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     world.start_master(0)?;
     says(&world, 0, "doctor", "move it away and push again").await?;
     let archive = world.dir.path().join("archive");
-    says(&world, 0, &format!("snapshot save {}.corrupt", archive.display()), "Saved without the files").await?;
+    says(
+        &world,
+        0,
+        &format!("snapshot save {}.corrupt", archive.display()),
+        "Saved without the files",
+    )
+    .await?;
     says(&world, 0, "cluster status", "written without the files of an environment").await?;
     // Backups without the files make room for each other, but the last one with them stays.
     let lacking = in_backups("ls *-lacks-1.archive | grep -m1 .")?;
@@ -100,7 +118,9 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     fs::remove_dir_all(repositories(&world, 0))?;
     says(&world, 0, "doctor", "no master that answers has").await?;
     // Keys and jobs are still backed up.
-    let partial = save(&world, &[0], &archive).err().context("a backup without its files passes for a whole one")?;
+    let partial = save(&world, &[0], &archive)
+        .err()
+        .context("a backup without its files passes for a whole one")?;
     ensure!(partial.to_string().contains("Saved without the files"), "{partial}");
     ensure!(push(&world, 0, &revision.text)?.commit == revision.commit);
     says(&world, 0, "doctor", "has every revision").await?;
@@ -113,7 +133,8 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() -> anyhow::Result<()> {
+async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() -> anyhow::Result<()>
+{
     let mut world = World::up(3, 0).await?;
     everywhere(&world, &push(&world, 0, "on all")?).await?;
     block(&world, 1)?;
@@ -127,7 +148,10 @@ async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() ->
     push(&world, 1, "other files")?;
     says(&world, 1, "doctor", "has every revision").await?;
     eventually(async || {
-        ensure!(figure(&world, 1, "revisions_missing").await? == 0, "an earlier revision that is lost alarms");
+        ensure!(
+            figure(&world, 1, "revisions_missing").await? == 0,
+            "an earlier revision that is lost alarms"
+        );
         Ok(())
     })
     .await?;

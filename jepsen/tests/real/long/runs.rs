@@ -1,7 +1,9 @@
 //! Runs and transfers under failing masters, at full size.
 
 use crate::states::runs::Lab;
-use crate::states::runs::failover::{Fault, a_transfer_goes_on_where_it_was, runs_keep_revision_and_pillar};
+use crate::states::runs::failover::{
+    Fault, a_transfer_goes_on_where_it_was, runs_keep_revision_and_pillar,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_of_100_mb_goes_on_at_another_master() -> anyhow::Result<()> {
@@ -9,7 +11,8 @@ async fn a_file_of_100_mb_goes_on_at_another_master() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn runs_of_320_minions_survive_masters_that_are_killed_frozen_replaced_and_restarted() -> anyhow::Result<()> {
+async fn runs_of_320_minions_survive_masters_that_are_killed_frozen_replaced_and_restarted()
+-> anyhow::Result<()> {
     let faults = [Fault::Killed, Fault::Frozen, Fault::Replaced, Fault::Rolled];
     runs_keep_revision_and_pillar(&mut Lab::up(3, 20).await?, 300, &faults).await
 }

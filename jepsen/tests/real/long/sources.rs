@@ -17,14 +17,24 @@ mod machine {
     use super::*;
 
     #[test]
-    fn under_the_shipped_unit_directories_ssh_and_pushes_work_or_name_their_remedy() -> anyhow::Result<()> {
+    fn under_the_shipped_unit_directories_ssh_and_pushes_work_or_name_their_remedy()
+    -> anyhow::Result<()> {
         let Binaries { master, minion, cli, .. } = Binaries::find()?;
         let mut machine = Command::new(format!("{REPOSITORY}/jepsen/salt/machine"));
         machine.args(["-pgit", "-pacl", "-popenssh-server", "-x."]);
-        machine
-            .args([format!("-m{}:/opt/saltern-master", master.display()), format!("-m{}:/opt/saltern", cli.display())]);
-        machine.args([format!("-m{REPOSITORY}/ops/deploy/systemd:/opt/units"), format!("-m{HERE}:/opt/test")]);
-        machine.args(["-pgpg", "-pgpg-agent", &format!("-m{}:/opt/saltern-minion", minion.display())]);
+        machine.args([
+            format!("-m{}:/opt/saltern-master", master.display()),
+            format!("-m{}:/opt/saltern", cli.display()),
+        ]);
+        machine.args([
+            format!("-m{REPOSITORY}/ops/deploy/systemd:/opt/units"),
+            format!("-m{HERE}:/opt/test"),
+        ]);
+        machine.args([
+            "-pgpg",
+            "-pgpg-agent",
+            &format!("-m{}:/opt/saltern-minion", minion.display()),
+        ]);
         // A RocksDB that was not compiled in lies in a home directory, which the unit hides.
         let linked = String::from_utf8(Command::new("ldd").arg(&master).output()?.stdout)?;
         let rocksdb = linked.split_whitespace().find_map(|word| word.split_once("/librocksdb"));

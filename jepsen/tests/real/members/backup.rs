@@ -1,9 +1,11 @@
-//! A backup taken under load is the truth at one point of the log, a cluster made of it is that and nothing else, and
-//! minions that have met it obey no master of the former one.
+//! A backup taken under load is the truth at one point of the log, a cluster made of it is that and
+//! nothing else, and minions that have met it obey no master of the former one.
 
 use crate::support::backup_steps;
 
-use crate::support::backup_steps::{Acknowledged, Writer, job_of, master_command, minions_obey_only, restore, save};
+use crate::support::backup_steps::{
+    Acknowledged, Writer, job_of, master_command, minions_obey_only, restore, save,
+};
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, said};
 use saltern_lab::fleet::jobs;
@@ -30,11 +32,18 @@ impl Seen {
         let keys = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
         let mut seen = Self { keys: Vec::new(), jobs: BTreeMap::new(), mine: Vec::new() };
         for key in keys {
-            seen.keys.push((key.minion.to_string(), format!("{:?}", key.state), key.fingerprint.to_string()));
+            seen.keys.push((
+                key.minion.to_string(),
+                format!("{:?}", key.state),
+                key.fingerprint.to_string(),
+            ));
         }
         let mut before = None;
         loop {
-            let page = before.map_or_else(|| "limit=100".to_owned(), |jid: JobId| format!("limit=100&before={jid}"));
+            let page = before.map_or_else(
+                || "limit=100".to_owned(),
+                |jid: JobId| format!("limit=100&before={jid}"),
+            );
             let page = client.get::<JobPage>("/v1/jobs", &page).await?.value;
             for summary in &page.jobs {
                 let view: JobView = jobs::look_up(&mut client, summary.jid).await?;
@@ -45,14 +54,19 @@ impl Seen {
                 break;
             }
         }
-        for entry in client.get::<Vec<MineEntry>>("/v1/mine?kind=glob&target=*&function=fact", "").await?.value {
+        for entry in client
+            .get::<Vec<MineEntry>>("/v1/mine?kind=glob&target=*&function=fact", "")
+            .await?
+            .value
+        {
             seen.mine.push((entry.minion.to_string(), entry.function, entry.value));
         }
         Ok(seen)
     }
 }
 
-/// Who returned what. The master that carried it is another cluster's after a restore: its name is not compared.
+/// Who returned what. The master that carried it is another cluster's after a restore: its name is
+/// not compared.
 fn returns_of(view: &JobView) -> Value {
     let one = |returned: &saltern_wire::api::ReturnView| {
         serde_json::json!([returned.value, returned.retcode, returned.success, returned.state])
@@ -63,11 +77,17 @@ fn returns_of(view: &JobView) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_follow() -> anyhow::Result<()> {
+async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_follow()
+-> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
     let mut client = world.cluster.client(0);
     let send = {
-        let mut send = jobs::job(saltern_wire::target::TargetKind::Glob, "minion-1", "mine.send", &["fact".into()]);
+        let mut send = jobs::job(
+            saltern_wire::target::TargetKind::Glob,
+            "minion-1",
+            "mine.send",
+            &["fact".into()],
+        );
         send.arguments.push("echo something".into());
         send.keywords.insert("mine_function".into(), "cmd.run".into());
         send
@@ -76,8 +96,11 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     // A job that its minion has not heard of: it must not run after the restore.
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let mark = world.dir.path().join("mark");
-    let open =
-        jobs::submit(&mut client, &job_of("minion-2", &format!("echo ran >> {}", mark.display()), 600_000)).await?;
+    let open = jobs::submit(
+        &mut client,
+        &job_of("minion-2", &format!("echo ran >> {}", mark.display()), 600_000),
+    )
+    .await?;
 
     // The backup is taken while settings are written and jobs run, through all masters.
     let writer = Writer::start(&world, &[0, 1, 2]);
@@ -86,7 +109,10 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     let revision = save(&world, &[1], &archive)?;
     writer.wait_for(20).await?;
     let acknowledged = writer.stop().await?;
-    ensure!(acknowledged.settings.iter().any(|write| write.after >= revision), "the load went on after the backup");
+    ensure!(
+        acknowledged.settings.iter().any(|write| write.after >= revision),
+        "the load went on after the backup"
+    );
     ensure!(acknowledged.jobs.iter().any(|write| write.upto <= revision), "and was there before");
     let before = Seen::at(&world, 0).await?;
 
@@ -115,7 +141,8 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     for number in 0..3 {
         world.cluster.wait_for_connected(number, 2).await?;
     }
-    let view = jobs::run(&mut world.cluster.client(2), &jobs::for_all("test.ping", &[]), SETTLE).await?;
+    let view =
+        jobs::run(&mut world.cluster.client(2), &jobs::for_all("test.ping", &[]), SETTLE).await?;
     ensure!(view.returns.len() == 2, "{view:?}");
     ensure!(!mark.exists(), "a job that was open when the backup was taken ran again");
     minions_obey_only(&mut world, 2).await?;
@@ -136,8 +163,14 @@ async fn check_restored(
     let settings = client.get::<Value>("/v1/config", "").await?.value;
     let value = settings["job_ttl_ms"].as_u64().context("a number")?;
     for write in &acknowledged.settings {
-        ensure!(write.upto > revision || write.what <= value, "{write:?} is lost at {revision}: {value}");
-        ensure!(write.after < revision || write.what > value, "{write:?} came after {revision}: {value}");
+        ensure!(
+            write.upto > revision || write.what <= value,
+            "{write:?} is lost at {revision}: {value}"
+        );
+        ensure!(
+            write.after < revision || write.what > value,
+            "{write:?} came after {revision}: {value}"
+        );
     }
     let after = Seen::at(world, asked).await?;
     ensure!(after.keys == before.keys && after.mine == before.mine, "{after:?} is not {before:?}");
@@ -147,10 +180,15 @@ async fn check_restored(
         ensure!(!held || write.after < revision, "{write:?} came after {revision}");
     }
     for (jid, held) in &after.jobs {
-        let known = before.jobs.get(jid).with_context(|| format!("the job {jid} was never there"))?;
-        // A return that was recorded behind the backup is not in it: what is there is what was there.
+        let known =
+            before.jobs.get(jid).with_context(|| format!("the job {jid} was never there"))?;
+        // A return that was recorded behind the backup is not in it: what is there is what was
+        // there.
         for (minion, returned) in held["returns"].as_object().context("a map")? {
-            ensure!(known["returns"][minion] == *returned, "{jid}: {minion} returned {returned}, once {known}");
+            ensure!(
+                known["returns"][minion] == *returned,
+                "{jid}: {minion} returned {returned}, once {known}"
+            );
         }
     }
     let cancelled = jobs::look_up(&mut client, open).await?;
@@ -171,7 +209,8 @@ fn untouched(data: &Path) -> anyhow::Result<()> {
 async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let backups = dir.path().join("scheduled");
-    let master_extra = format!("backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 2\n", backups.display());
+    let master_extra =
+        format!("backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 2\n", backups.display());
     let mut world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
     let archive = dir.path().join("archive");
     let revision = save(&world, &[0], &archive)?;
@@ -183,14 +222,20 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     let writer = Writer::settings_only(&world, &[0]);
     let rotated = |status: &ClusterStatus| {
         status.backup.as_ref().is_some_and(|backup| {
-            backup.kept == 2 && backup.failure.is_none() && backup.age_seconds.is_some() && backup.revision.is_some()
+            backup.kept == 2
+                && backup.failure.is_none()
+                && backup.age_seconds.is_some()
+                && backup.revision.is_some()
         })
     };
-    let status = world.cluster.wait(0, "two scheduled backups", "/v1/cluster/status", rotated).await?;
+    let status =
+        world.cluster.wait(0, "two scheduled backups", "/v1/cluster/status", rotated).await?;
     writer.stop().await?;
-    let newest = backups.join(status.backup.and_then(|backup| backup.newest).context("it has a name")?);
+    let newest =
+        backups.join(status.backup.and_then(|backup| backup.newest).context("it has a name")?);
     let verified = world.saltern(&[0], &["snapshot", "verify", &newest.display().to_string()]);
-    // The schedule goes on: the file may be gone by now, and then it was whole when it was given its name.
+    // The schedule goes on: the file may be gone by now, and then it was whole when it was given
+    // its name.
     let verified = verified?;
     ensure!(verified.status.success() || !newest.exists(), "{}", said(&verified));
     world.kill_master(0)?;
@@ -228,11 +273,18 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     std::fs::create_dir_all(data.join("state").join("state-1"))?;
     std::fs::write(data.join("state").join("CURRENT"), "torn")?;
     let output = backup_steps::try_restore(&world, 0, &archive, None, None)?;
-    ensure!(output.status.code() == Some(78) && said(&output).contains("not empty"), "{}", said(&output));
+    ensure!(
+        output.status.code() == Some(78) && said(&output).contains("not empty"),
+        "{}",
+        said(&output)
+    );
     std::fs::write(data.join("restoring"), "interrupted")?;
-    for spec in
-        ["log.sync.before=abort@1", "log.sync.after=abort@2", "log.sync.after=abort@3", "mark.write.after=abort@1"]
-    {
+    for spec in [
+        "log.sync.before=abort@1",
+        "log.sync.after=abort@2",
+        "log.sync.after=abort@3",
+        "mark.write.after=abort@1",
+    ] {
         let died = backup_steps::try_restore(&world, 0, &archive, None, Some(spec))?;
         ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
         ensure!(!data.join("master.json").exists(), "{spec}: it counts as a master's directory");

@@ -1,5 +1,5 @@
-//! Drills against real masters: every shipped one in a short form, two against masters with a planted bug, which must not pass,
-//! and two whose coordinator ends in the middle.
+//! Drills against real masters: every shipped one in a short form, two against masters with a
+//! planted bug, which must not pass, and two whose coordinator ends in the middle.
 
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,8 +13,10 @@ use saltern_lab::fleet::Plan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::Value;
-use saltern_wire::api::drill::{UndoList, DrillRequest, DrillView, Undo};
-use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
+use saltern_wire::api::drill::{DrillRequest, DrillView, Undo, UndoList};
+use saltern_wire::api::member::{
+    MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest,
+};
 use saltern_wire::api::{AuditPage, ClusterStatus, KeyView};
 use saltern_wire::key::KeyState;
 use std::path::Path;
@@ -31,8 +33,9 @@ const GAP_MS: u64 = 120_000;
 /// How long anything may take that a test waits for.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Every shipped scenario, and what its short form leaves out. Faults, targets, order, probes and checks are those that are shipped;
-/// all are well for 1 s before and after instead of 5 s, and times are not held against the objectives.
+/// Every shipped scenario, and what its short form leaves out. Faults, targets, order, probes and
+/// checks are those that are shipped; all are well for 1 s before and after instead of 5 s, and
+/// times are not held against the objectives.
 const SHORT: [(&str, &str); 17] = [
     ("leader-crash", "down for 2.5 s instead of 20 s"),
     ("leader-freeze", "stands still for 2.5 s instead of 30 s: an election takes less"),
@@ -55,8 +58,10 @@ const SHORT: [(&str, &str); 17] = [
 
 /// A shipped scenario with short faults and patient objectives.
 fn short(name: &str) -> anyhow::Result<Scenario> {
-    let (_, text) =
-        SHIPPED.iter().find(|(found, _)| *found == name).with_context(|| format!("{name} is not shipped"))?;
+    let (_, text) = SHIPPED
+        .iter()
+        .find(|(found, _)| *found == name)
+        .with_context(|| format!("{name} is not shipped"))?;
     let mut scenario = parse(name, text)?;
     scenario.probes.steady_s = 1;
     for action in &mut scenario.actions {
@@ -90,21 +95,33 @@ async fn allowed(world: &mut World) -> anyhow::Result<String> {
 }
 
 /// `saltern drill run` with a scenario in a file.
-fn command(world: &World, scenario: &Scenario, cluster: &str, more: &[&str]) -> anyhow::Result<Command> {
+fn command(
+    world: &World,
+    scenario: &Scenario,
+    cluster: &str,
+    more: &[&str],
+) -> anyhow::Result<Command> {
     let file = world.dir.path().join(format!("{}.yaml", scenario.id));
     // What is JSON is YAML.
     std::fs::write(&file, serde_json::to_string_pretty(scenario)?)?;
     let file = file.display().to_string();
     let reports = world.dir.path().join("reports").display().to_string();
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
-    command.args(["drill", "run", &file, "--confirm", cluster, "--reports", &reports, "-o", "json"]).args(more);
+    command
+        .args(["drill", "run", &file, "--confirm", cluster, "--reports", &reports, "-o", "json"])
+        .args(more);
     command.env("SALTERN_SERVER", world.cluster.fleet.server_list()).env("NO_COLOR", "1");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     Ok(command)
 }
 
 /// Runs it to its end.
-fn drill(world: &World, scenario: &Scenario, cluster: &str, more: &[&str]) -> anyhow::Result<(Output, Value)> {
+fn drill(
+    world: &World,
+    scenario: &Scenario,
+    cluster: &str,
+    more: &[&str],
+) -> anyhow::Result<(Output, Value)> {
     let output = command(world, scenario, cluster, more)?.output()?;
     let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     Ok((output, report))
@@ -114,34 +131,56 @@ fn drill(world: &World, scenario: &Scenario, cluster: &str, more: &[&str]) -> an
 fn passed((output, report): &(Output, Value)) {
     assert_eq!(output.status.code(), Some(0), "{}", said(output));
     assert_eq!(report["findings"]["verdict"], "pass", "{report:#}");
-    assert!(report["findings"]["counts"]["writes"].as_u64() > Some(0), "canaries wrote: {report:#}");
-    assert!(report["findings"]["counts"]["returned"].as_u64() > Some(0), "canaries worked: {report:#}");
+    assert!(
+        report["findings"]["counts"]["writes"].as_u64() > Some(0),
+        "canaries wrote: {report:#}"
+    );
+    assert!(
+        report["findings"]["counts"]["returned"].as_u64() > Some(0),
+        "canaries worked: {report:#}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_record() -> anyhow::Result<()> {
+async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_record()
+-> anyhow::Result<()> {
     let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
     let mut world = World::of(Wish { masters: 3, minions: 4, regions, ..Wish::default() }).await?;
     let cluster = nothing_begins_that_may_not(&mut world).await?;
-    assert_eq!(SHORT.map(|(name, _)| name).to_vec(), SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+    assert_eq!(
+        SHORT.map(|(name, _)| name).to_vec(),
+        SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>()
+    );
     for (name, leaves_out) in SHORT {
         world.cluster.wait_for_voters(3).await?;
         let ran = drill(&world, &short(name)?, &cluster, &["--sacrifice", "minion-4"])?;
         let report = &ran.1;
         let findings = &ran.1["findings"];
-        println!("{name}: {}, {} ms; left out: {leaves_out}", findings["verdict"], report["took_ms"]);
+        println!(
+            "{name}: {}, {} ms; left out: {leaves_out}",
+            findings["verdict"], report["took_ms"]
+        );
         assert_eq!(ran.0.status.code(), Some(0), "{name}: {}", said(&ran.0));
         passed(&ran);
         match name {
             "leader-crash" => the_leader_crashed(&world, report)?,
-            "key-compromised" | "revoke-in-partition" => assert!(findings["revoked_ms"].is_u64(), "{report:#}"),
-            "region-lost" => assert_eq!(report["plan"]["offline"].as_array().map(Vec::len), Some(1), "{report:#}"),
+            "key-compromised" | "revoke-in-partition" => {
+                assert!(findings["revoked_ms"].is_u64(), "{report:#}")
+            }
+            "region-lost" => assert_eq!(
+                report["plan"]["offline"].as_array().map(Vec::len),
+                Some(1),
+                "{report:#}"
+            ),
             _ => {}
         }
     }
     for number in 0..3 {
         let view = world.cluster.client(number).get::<DrillView>("/v1/drill", "").await?.value;
-        assert!(view.faults.is_empty() && view.lease.is_none() && view.pending_undos.is_empty(), "{view:?}");
+        assert!(
+            view.faults.is_empty() && view.lease.is_none() && view.pending_undos.is_empty(),
+            "{view:?}"
+        );
     }
     // The minion that was given up is one of them again.
     world.cluster.wait_for_connected(0, 4).await?;
@@ -149,9 +188,11 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
     the_audit_log_names_each_drill_once(&world).await
 }
 
-/// Neither where drills are not allowed, nor on another cluster than was meant. Allows them, and gives the cluster's id.
+/// Neither where drills are not allowed, nor on another cluster than was meant. Allows them, and
+/// gives the cluster's id.
 async fn nothing_begins_that_may_not(world: &mut World) -> anyhow::Result<String> {
-    let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status =
+        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     let cluster = status.cluster.to_string();
     let crash = short("leader-crash")?;
     let (refused, _) = drill(world, &crash, &cluster, &[])?;
@@ -178,7 +219,11 @@ fn the_leader_crashed(world: &World, report: &Value) -> anyhow::Result<()> {
 
 async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
     let shown = world.cluster.client(1).get::<Value>("/v1/drills", "").await?.value;
-    assert_eq!(shown.as_array().map(Vec::len), Some(SHORT.len()), "masters keep the reports: {shown}");
+    assert_eq!(
+        shown.as_array().map(Vec::len),
+        Some(SHORT.len()),
+        "masters keep the reports: {shown}"
+    );
     assert_eq!(shown[0]["verdict"], "pass", "{shown}");
     let runs: Vec<_> = std::fs::read_dir(world.dir.path().join("reports"))?.flatten().collect();
     assert_eq!(runs.len(), SHORT.len(), "{runs:?}");
@@ -194,10 +239,16 @@ async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
 async fn the_audit_log_names_each_drill_once(world: &World) -> anyhow::Result<()> {
     let page = |action: &str| format!("limit=1000&action={action}");
     let mut client = world.cluster.client(0);
-    for (action, words) in [("drill.begin", "The leader crashes ("), ("drill.end", "-leader-crash-")] {
+    for (action, words) in
+        [("drill.begin", "The leader crashes ("), ("drill.end", "-leader-crash-")]
+    {
         let entries = client.get::<AuditPage>("/v1/audit", &page(action)).await?.value.entries;
         assert_eq!(entries.len(), SHORT.len(), "{action}: {entries:#?}");
-        assert_eq!(entries.iter().filter(|entry| entry.target.contains(words)).count(), 1, "{entries:#?}");
+        assert_eq!(
+            entries.iter().filter(|entry| entry.target.contains(words)).count(),
+            1,
+            "{entries:#?}"
+        );
         assert!(
             action == "drill.begin" || entries.iter().all(|entry| entry.target.ends_with(": pass")),
             "{entries:#?}"
@@ -220,13 +271,18 @@ async fn planted(bug: &str, minions: usize) -> anyhow::Result<World> {
     Ok(World { cluster, dir })
 }
 
-/// Has the master lead that `minion-1` works through. Three minions may well have left out the one that led.
+/// Has the master lead that `minion-1` works through. Three minions may well have left out the one
+/// that led.
 async fn lead_where_a_minion_is(world: &World) -> anyhow::Result<usize> {
     let number = world.master_of(0, "minion-1").await?;
     if world.leader(0).await? != number {
         let to = Some(world.cluster.fleet.masters[number].name.clone());
         let request = TransferRequest { to, dry_run: false };
-        let answer = world.cluster.client(0).post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request).await?;
+        let answer = world
+            .cluster
+            .client(0)
+            .post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request)
+            .await?;
         ensure!(answer.value.changed, "{:?}", answer.value);
     }
     Ok(number)
@@ -260,7 +316,9 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
     assert!(report["findings"]["lost"][0].as_u64() > Some(0), "{report:#}");
     assert!(
-        report["findings"]["lost"][1][0].as_str().is_some_and(|words| words.contains("its return is not there")),
+        report["findings"]["lost"][1][0]
+            .as_str()
+            .is_some_and(|words| words.contains("its return is not there")),
         "{report:#}"
     );
     Ok(())
@@ -279,13 +337,18 @@ async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
     assert!(report["findings"]["revoked_ms"].as_u64() > Some(1_000), "{report:#}");
     let held = report["findings"]["objectives"].as_array().into_iter().flatten();
-    let missed: Vec<&Value> = held.filter(|held| held["met"] == false).map(|held| &held["name"]).collect();
+    let missed: Vec<&Value> =
+        held.filter(|held| held["met"] == false).map(|held| &held["name"]).collect();
     assert_eq!(missed, ["a revoked key is served"], "and nothing else: {report:#}");
     Ok(())
 }
 
-/// A drill that rejects the key of `minion-2` for longer than the test waits, once it has done so. Gives the key.
-async fn rejecting(world: &World, cluster: &str) -> anyhow::Result<(tokio::process::Child, KeyView)> {
+/// A drill that rejects the key of `minion-2` for longer than the test waits, once it has done so.
+/// Gives the key.
+async fn rejecting(
+    world: &World,
+    cluster: &str,
+) -> anyhow::Result<(tokio::process::Child, KeyView)> {
     let mut endless = short("key-compromised")?;
     endless.actions[0].for_ms = Some(600_000);
     let command = command(world, &endless, cluster, &["--sacrifice", "minion-2"])?;
@@ -298,13 +361,17 @@ async fn key_becomes(world: &World, state: KeyState) -> anyhow::Result<KeyView> 
     let look = async {
         loop {
             let keys = world.cluster.client(0).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
-            if let Some(key) = keys.into_iter().find(|key| key.minion.as_str() == "minion-2" && key.state == state) {
+            if let Some(key) =
+                keys.into_iter().find(|key| key.minion.as_str() == "minion-2" && key.state == state)
+            {
                 return anyhow::Ok(key);
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, look).await.with_context(|| format!("the key does not become {state:?}"))?
+    tokio::time::timeout(PATIENCE, look)
+        .await
+        .with_context(|| format!("the key does not become {state:?}"))?
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -317,19 +384,26 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     drop(child.stderr.take());
     let id = i32::try_from(child.id().context("it runs")?)?;
     kill_process(Pid::from_raw(id).context("a process")?, Signal::HUP)?;
-    let output = tokio::time::timeout(PATIENCE, child.wait_with_output()).await.context("it does not end")??;
+    let output = tokio::time::timeout(PATIENCE, child.wait_with_output())
+        .await
+        .context("it does not end")??;
     assert_eq!(output.status.code(), Some(2), "broken off in order: {}", said(&output));
     let report: Value = serde_json::from_slice(&output.stdout)?;
     assert_eq!(report["aborted"], "the operator broke it off", "{report:#}");
     key_becomes(&world, KeyState::Accepted).await?;
 
-    // An undo that was done already, perhaps by an answer that got lost, is done. One that cannot be is not.
-    let servers = world.cluster.fleet.masters.iter().map(|master| Server::Unix(master.socket())).collect();
+    // An undo that was done already, perhaps by an answer that got lost, is done. One that cannot
+    // be is not.
+    let servers =
+        world.cluster.fleet.masters.iter().map(|master| Server::Unix(master.socket())).collect();
     let clients = Clients::discover(servers, None, Arc::new(SystemEntropy)).await?.clients;
     let accept = Undo::Accept { minion: key.minion, fingerprint: key.fingerprint };
     undo::perform(&accept, &clients, Duration::from_secs(20)).await?;
     let unknown = Undo::Undrain { master: "absent".into() };
-    assert!(undo::perform(&unknown, &clients, Duration::from_secs(2)).await.is_err(), "there is no such master");
+    assert!(
+        undo::perform(&unknown, &clients, Duration::from_secs(2)).await.is_err(),
+        "there is no such master"
+    );
 
     // It dies without a word. Beside the key, a master is drained.
     let (mut child, _) = rejecting(&world, &cluster).await?;
@@ -341,7 +415,8 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     let undos = vec![accept, Undo::Undrain { master: "master-3".into() }];
     let undo_list = UndoList { version: 100, undos };
     let notes = notes_file(&drill, "minion-1");
-    let word = DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, undo_list };
+    let word =
+        DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, undo_list };
     for number in 0..3 {
         world.cluster.client(number).post::<_, DrillView>("/v1/drill", &word).await?;
     }
@@ -351,9 +426,14 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     client.post::<_, MemberAnswer>("/v1/cluster/members", &request).await?;
     key_becomes(&world, KeyState::Accepted).await?;
     let undrained = |status: &Value| {
-        status["members"].as_array().is_some_and(|all| all.len() == 3 && all.iter().all(|one| one["state"] == "active"))
+        status["members"]
+            .as_array()
+            .is_some_and(|all| all.len() == 3 && all.iter().all(|one| one["state"] == "active"))
     };
-    world.cluster.wait(0, "the master to take minions again", "/v1/cluster/status", undrained).await?;
+    world
+        .cluster
+        .wait(0, "the master to take minions again", "/v1/cluster/status", undrained)
+        .await?;
     world.cluster.wait_for_connected(0, 2).await?;
     // The canary was not asked for its notes.
     std::fs::remove_file(&notes).with_context(|| notes)?;
@@ -365,21 +445,34 @@ fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
     let cli = saltern_lab::fleet::binaries::Binaries::find()?.cli;
     let dir = tempfile::tempdir()?;
     let write = dir.path().display().to_string();
-    let words = ["drill", "schedule", "leader-crash", "--on-calendar", "Tue *-*-* 10:00", "--confirm", "4f1c2a90"];
+    let words = [
+        "drill",
+        "schedule",
+        "leader-crash",
+        "--on-calendar",
+        "Tue *-*-* 10:00",
+        "--confirm",
+        "4f1c2a90",
+    ];
     let program = cli.display().to_string();
-    let written = Command::new(&cli).args(words).args(["--write", &write, "--program", &program]).output()?;
+    let written =
+        Command::new(&cli).args(words).args(["--write", &write, "--program", &program]).output()?;
     ensure!(written.status.success(), "{}", said(&written));
     for unit in ["saltern-drill-leader-crash.service", "saltern-drill-leader-crash.timer"] {
         ensure!(Path::new(&write).join(unit).exists(), "{unit}: {}", said(&written));
     }
-    let verify =
-        Command::new("systemd-analyze").arg("verify").arg(format!("{write}/saltern-drill-leader-crash.timer")).output();
+    let verify = Command::new("systemd-analyze")
+        .arg("verify")
+        .arg(format!("{write}/saltern-drill-leader-crash.timer"))
+        .output();
     match verify {
         Ok(verified) => {
             let words = String::from_utf8_lossy(&verified.stderr);
             ensure!(!words.contains("saltern-drill-leader-crash"), "{words}");
         }
-        Err(error) => println!("systemd-analyze is not here, the units are only looked for: {error}"),
+        Err(error) => {
+            println!("systemd-analyze is not here, the units are only looked for: {error}")
+        }
     }
     Ok(())
 }

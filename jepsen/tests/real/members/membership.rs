@@ -1,8 +1,10 @@
-//! A cluster whose members come and go while it works: from one voter to three and five, and back to three and one.
+//! A cluster whose members come and go while it works: from one voter to three and five, and back
+//! to three and one.
 //!
-//! Writes go on all the while, and every one that was acknowledged is there at the end. On the way a master is removed while it
-//! runs and one while it is dead, one comes back with an empty disk under its old id, two operators change the masters at once,
-//! and masters are drained and stopped in the middle of a job that runs.
+//! Writes go on all the while, and every one that was acknowledged is there at the end. On the way
+//! a master is removed while it runs and one while it is dead, one comes back with an empty disk
+//! under its old id, two operators change the masters at once, and masters are drained and stopped
+//! in the middle of a job that runs.
 
 use anyhow::{Context, ensure};
 use saltern_client::{Client, ClientError};
@@ -13,7 +15,7 @@ use saltern_lab::fleet::process::Ending;
 use saltern_lab::fleet::{Fleet, Plan, jobs};
 use saltern_wire::JobId;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, SecretsView};
-use saltern_wire::api::{ClusterStatus, ApiErrorCode, KeyView, MinionList, Presence};
+use saltern_wire::api::{ApiErrorCode, ClusterStatus, KeyView, MinionList, Presence};
 use saltern_wire::master::MasterState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,7 +68,11 @@ impl Fixture {
             cluster.fleet.write_minion(number, &cluster.ca_fingerprint)?;
             cluster.fleet.start_minion(number)?;
         }
-        cluster.wait(0, "every key to be pending", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == MINIONS).await?;
+        cluster
+            .wait(0, "every key to be pending", "/v1/keys", |keys: &Vec<KeyView>| {
+                keys.len() == MINIONS
+            })
+            .await?;
         cluster.accept_all(0).await?;
         cluster.wait_for_connected(0, MINIONS).await?;
         Ok(())
@@ -74,7 +80,8 @@ impl Fixture {
 
     /// What the minions logged, for messages.
     fn told_by_minions(&self) -> String {
-        let processes = self.world.cluster.fleet.minions.iter().filter_map(|minion| minion.process.as_ref());
+        let processes =
+            self.world.cluster.fleet.minions.iter().filter_map(|minion| minion.process.as_ref());
         processes.map(|process| process.said()).collect::<Vec<_>>().join("\n---\n")
     }
 
@@ -97,7 +104,10 @@ impl Fixture {
     /// Waits until `count` masters vote and answer, as every member sees it.
     async fn voters(&mut self, count: usize) -> anyhow::Result<()> {
         let votes = move |status: &ClusterStatus| {
-            let voters = status.members.iter().filter(|member| matches!(member.role.as_str(), "leader" | "follower"));
+            let voters = status
+                .members
+                .iter()
+                .filter(|member| matches!(member.role.as_str(), "leader" | "follower"));
             status.quorum && voters.filter(|member| member.reachable).count() == count
         };
         for number in self.members.clone() {
@@ -125,8 +135,12 @@ impl Fixture {
 
     /// The process of a master that is to have ended by itself.
     async fn ends(&mut self, number: usize) -> anyhow::Result<Ending> {
-        let process = self.world.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
-        let ending = process.wait(END).await.with_context(|| format!("master {} goes on running", number + 1))?;
+        let process =
+            self.world.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
+        let ending = process
+            .wait(END)
+            .await
+            .with_context(|| format!("master {} goes on running", number + 1))?;
         self.world.cluster.fleet.masters[number].process = None;
         Ok(ending)
     }
@@ -151,7 +165,10 @@ impl Fixture {
 fn require_removed(ending: &Ending) -> anyhow::Result<()> {
     let words = ending.said.join("\n");
     ensure!(ending.status.code() == Some(77), "it ended with {:?}: {words}", ending.status);
-    ensure!(words.contains("was removed from its cluster") && words.contains("saltern-master join"), "{words}");
+    ensure!(
+        words.contains("was removed from its cluster") && words.contains("saltern-master join"),
+        "{words}"
+    );
     Ok(())
 }
 
@@ -170,8 +187,11 @@ impl Load {
         let task = tokio::spawn(async move {
             let mut acknowledged = Vec::new();
             while !stopped.load(Ordering::Relaxed) {
-                // One whose outcome is unknown, or that was refused, is not counted on; nor is it missed.
-                if let Ok(submitted) = jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await {
+                // One whose outcome is unknown, or that was refused, is not counted on; nor is it
+                // missed.
+                if let Ok(submitted) =
+                    jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await
+                {
                     acknowledged.push(submitted.jid);
                 }
                 tokio::time::sleep(WRITE_EVERY).await;
@@ -211,33 +231,56 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     let last = fixture.members[0];
     let mut client = fixture.world.cluster.client(last);
     for jid in &acknowledged {
-        let view = jobs::wait(&mut client, *jid, SETTLE).await.with_context(|| format!("{jid} was acknowledged"))?;
+        let view = jobs::wait(&mut client, *jid, SETTLE)
+            .await
+            .with_context(|| format!("{jid} was acknowledged"))?;
         ensure!(view.returns.len() == MINIONS, "{jid}: {view:?}\n{}", fixture.told_by_minions());
     }
     // The only one left refuses to be lost.
     let name = fixture.name(last);
-    let refused = fixture.world.saltern(&fixture.members, &["cluster", "remove", &name, "--yes"])?;
-    ensure!(refused.status.code() == Some(1) && said(&refused).contains("only master"), "{}", said(&refused));
+    let refused =
+        fixture.world.saltern(&fixture.members, &["cluster", "remove", &name, "--yes"])?;
+    ensure!(
+        refused.status.code() == Some(1) && said(&refused).contains("only master"),
+        "{}",
+        said(&refused)
+    );
     let held = |view: &SecretsView| view.epoch == view.wanted && view.missing.is_empty();
-    let secrets = fixture.world.cluster.wait(last, "the newest state secret", "/v1/cluster/secrets", held).await?;
+    let secrets = fixture
+        .world
+        .cluster
+        .wait(last, "the newest state secret", "/v1/cluster/secrets", held)
+        .await?;
     ensure!(secrets.epoch >= 4, "four masters were removed: {secrets:?}");
-    println!("{} writes acknowledged, all of them there; state secret {}", acknowledged.len(), secrets.epoch);
+    println!(
+        "{} writes acknowledged, all of them there; state secret {}",
+        acknowledged.len(),
+        secrets.epoch
+    );
     Ok(())
 }
 
 /// Both plan upon the same master list; one wins, the other hears it and has changed nothing.
 async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     let leader = fixture.leader().await?;
-    let others: Vec<usize> = fixture.members.iter().copied().filter(|number| *number != leader).collect();
+    let others: Vec<usize> =
+        fixture.members.iter().copied().filter(|number| *number != leader).collect();
     let request = |fixture: &Fixture, number: usize, master_list, dry_run| MemberRequest {
         change: MemberChange::Demote,
         master: fixture.name(number),
         master_list,
         dry_run,
     };
-    // A master that has just begun to vote is entered as active: a change that neither of the two made.
-    let settled = |status: &ClusterStatus| status.members.iter().all(|member| member.state == MasterState::Active);
-    fixture.world.cluster.wait(leader, "three active masters", "/v1/cluster/status", settled).await?;
+    // A master that has just begun to vote is entered as active: a change that neither of the two
+    // made.
+    let settled = |status: &ClusterStatus| {
+        status.members.iter().all(|member| member.state == MasterState::Active)
+    };
+    fixture
+        .world
+        .cluster
+        .wait(leader, "three active masters", "/v1/cluster/status", settled)
+        .await?;
     let mut planned = Vec::new();
     for number in &others {
         let body = request(fixture, *number, None, true);
@@ -247,11 +290,18 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     ensure!(planned[0] == planned[1], "both look at the same masters: {planned:?}");
     let change = async |at: usize| {
         let body = request(fixture, others[at], Some(planned[at]), false);
-        fixture.world.cluster.client(others[at]).post::<_, MemberAnswer>("/v1/cluster/members", &body).await
+        fixture
+            .world
+            .cluster
+            .client(others[at])
+            .post::<_, MemberAnswer>("/v1/cluster/members", &body)
+            .await
     };
     let (first, second) = tokio::join!(change(0), change(1));
     let lost = |outcome: &Result<_, ClientError>| match outcome {
-        Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => Some(failure.message.clone()),
+        Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => {
+            Some(failure.message.clone())
+        }
         _ => None,
     };
     let (winner, message) = match (&first, &second) {
@@ -261,17 +311,27 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     };
     let message = message.with_context(|| format!("both won: {first:?}, {second:?}"))?;
     ensure!(message.contains("ask again"), "{message}");
-    let status = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "consistent=true").await?.value;
-    let role =
-        |number: usize| status.members.iter().find(|member| member.name == fixture.name(number)).map(|m| m.role.clone());
-    ensure!(role(others[1 - winner]).as_deref() == Some("follower"), "the loser's change was made: {status:?}");
+    let status =
+        fixture.client().get::<ClusterStatus>("/v1/cluster/status", "consistent=true").await?.value;
+    let role = |number: usize| {
+        status
+            .members
+            .iter()
+            .find(|member| member.name == fixture.name(number))
+            .map(|m| m.role.clone())
+    };
+    ensure!(
+        role(others[1 - winner]).as_deref() == Some("follower"),
+        "the loser's change was made: {status:?}"
+    );
     let name = fixture.name(others[winner]);
     fixture.cluster(&["demote", &name, "--yes"]).context("repeating it is harmless")?;
     fixture.cluster(&["promote", &name, "--yes"])?;
     fixture.voters(3).await
 }
 
-/// Everything but the credentials is gone: it must neither vote nor bring its leader down, and comes back under a fresh id.
+/// Everything but the credentials is gone: it must neither vote nor bring its leader down, and
+/// comes back under a fresh id.
 async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
     fixture.world.kill_master(number)?;
     let data = fixture.world.cluster.fleet.masters[number].data();
@@ -284,7 +344,11 @@ async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow:
     fixture.world.start_master(number)?;
     let ending = fixture.ends(number).await?;
     let words = ending.said.join("\n");
-    ensure!(ending.status.code() == Some(65) && words.contains("and nothing else"), "{:?}: {words}", ending.status);
+    ensure!(
+        ending.status.code() == Some(65) && words.contains("and nothing else"),
+        "{:?}: {words}",
+        ending.status
+    );
     let mut rejoin = std::process::Command::new(&fixture.world.cluster.fleet.binaries().master);
     let config = fixture.world.cluster.fleet.masters[number].config();
     let output = rejoin.arg("rejoin").arg("-c").arg(config).output()?;
@@ -293,7 +357,8 @@ async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow:
     fixture.voters(fixture.members.len()).await
 }
 
-/// It does not know that it was removed: no master lets it vote, publish or read, it hears why, and ends.
+/// It does not know that it was removed: no master lets it vote, publish or read, it hears why, and
+/// ends.
 async fn removed_while_dead(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
     fixture.world.kill_master(number)?;
     fixture.members.retain(|member| *member != number);
@@ -317,7 +382,8 @@ async fn demoted_stays_a_learner(fixture: &mut Fixture, number: usize) -> anyhow
     // Four sweeps of the leader: it would have promoted it by then.
     tokio::time::sleep(4 * saltern_consensus::period::IDLE).await;
     let status = fixture.world.cluster.wait_for_serving(number, SETTLE).await?;
-    let member = status.members.iter().find(|member| member.name == name).context("it is listed")?;
+    let member =
+        status.members.iter().find(|member| member.name == name).context("it is listed")?;
     ensure!(member.role == "learner", "{member:?}");
     Ok(())
 }
@@ -327,7 +393,11 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     let mut world = World::calm(3, 6).await?;
     let asked = 0;
     let spread = serde_json::json!(1_000);
-    world.cluster.client(asked).put::<_, serde_json::Value>("/v1/config/drain_spread_ms", &spread).await?;
+    world
+        .cluster
+        .client(asked)
+        .put::<_, serde_json::Value>("/v1/config/drain_spread_ms", &spread)
+        .await?;
     let mut burst = world.burst("drain", 4.0)?;
 
     // One is drained as an operator does it, and stays.
@@ -342,7 +412,8 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     let elsewhere = |name: String| {
         move |list: &MinionList| {
             let at_home = |view: &saltern_wire::api::MinionView| {
-                view.presence == Presence::Connected && view.master.as_deref().is_some_and(|master| master != name)
+                view.presence == Presence::Connected
+                    && view.master.as_deref().is_some_and(|master| master != name)
             };
             list.minions.len() == 6 && list.minions.iter().all(at_home)
         }
@@ -350,7 +421,9 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     let what = format!("every minion to be connected elsewhere than {name}");
     world.cluster.wait(survivors[0], &what, "/v1/minions", elsewhere(name.clone())).await?;
     let leads = eventually(async || {
-        Some(world.leader(survivors[0]).await?).filter(|leads| *leads != drained).context("a draining master leads")
+        Some(world.leader(survivors[0]).await?)
+            .filter(|leads| *leads != drained)
+            .context("a draining master leads")
     })
     .await?;
 
@@ -379,7 +452,8 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
         .arg(&config)
         .output()?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
-    let ending = world.cluster.fleet.masters[leads].process.as_mut().context("it ran")?.wait(END).await;
+    let ending =
+        world.cluster.fleet.masters[leads].process.as_mut().context("it ran")?.wait(END).await;
     ensure!(ending.is_some_and(|ending| ending.status.code() == Some(0)), "it ends with 0");
     Ok(())
 }

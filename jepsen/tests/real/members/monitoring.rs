@@ -16,11 +16,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Longest text of a master's metrics, in bytes.
 const METRICS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The labels there are. None is an id, a jid, a user or a path: each has few values, and they are known before.
-const LABELS: [&str; 10] = ["class", "peer", "reason", "queue", "lane", "database", "event", "version", "tree", "le"];
+/// The labels there are. None is an id, a jid, a user or a path: each has few values, and they are
+/// known before.
+const LABELS: [&str; 10] =
+    ["class", "peer", "reason", "queue", "lane", "database", "event", "version", "tree", "le"];
 
 /// Endings that are no unit of the conventions, or none that is written so.
-const NO_UNITS: [&str; 9] = ["ms", "milliseconds", "us", "micros", "minutes", "hours", "kib", "mib", "percent"];
+const NO_UNITS: [&str; 9] =
+    ["ms", "milliseconds", "us", "micros", "minutes", "hours", "kib", "mib", "percent"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_logs_and_signs_of_life_are_what_they_are_said_to_be() -> anyhow::Result<()> {
@@ -29,7 +32,8 @@ async fn metrics_logs_and_signs_of_life_are_what_they_are_said_to_be() -> anyhow
     let minion_extra = "log_format: json\nlog_level: debug\n".to_owned();
     let wish = Wish { masters: 2, minions: 1, master_extra, minion_extra, ..Wish::default() };
     let mut world = World::of(wish).await?;
-    let view = jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
+    let view =
+        jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
     metrics_are_named_by_the_conventions(&world, backups.path()).await?;
     let jid = view.summary.jid.to_string();
     logs_are_objects(&world, &jid)?;
@@ -56,21 +60,34 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
         ensure!(name.starts_with("saltern_"), "{name} does not say whose it is");
         ensure!((kind == "counter") == name.ends_with("_total"), "{name} is a {kind}");
         let last = name.trim_end_matches("_total").rsplit('_').next().unwrap_or_default();
-        ensure!(!NO_UNITS.contains(&last), "{name}: times are in seconds, sizes in bytes, parts are ratios");
-        ensure!(text.contains(&format!("# HELP {} ", name.trim_end_matches("_total"))), "{name} has no help");
+        ensure!(
+            !NO_UNITS.contains(&last),
+            "{name}: times are in seconds, sizes in bytes, parts are ratios"
+        );
+        ensure!(
+            text.contains(&format!("# HELP {} ", name.trim_end_matches("_total"))),
+            "{name} has no help"
+        );
     }
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let Some((_, labels)) = line.split_once('{') else { continue };
         let labels = labels.split_once('}').map_or(labels, |(labels, _)| labels);
-        for label in labels.split("\",").filter_map(|pair| pair.split_once('=')).map(|(name, _)| name) {
+        for label in
+            labels.split("\",").filter_map(|pair| pair.split_once('=')).map(|(name, _)| name)
+        {
             ensure!(LABELS.contains(&label), "{line}: {label} is no label of ours");
         }
     }
     let listed = include_str!("../../../../ops/deploy/prometheus/metrics.txt");
-    let listed: BTreeSet<&str> = listed.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
+    let listed: BTreeSet<&str> =
+        listed.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
     let found: Vec<String> = found.iter().map(|(name, kind)| format!("{kind} {name}")).collect();
     let told: BTreeSet<&str> = found.iter().map(String::as_str).collect();
-    ensure!(listed == told, "ops/deploy/prometheus/metrics.txt is not what a master shows, which is\n{}", found.join("\n"));
+    ensure!(
+        listed == told,
+        "ops/deploy/prometheus/metrics.txt is not what a master shows, which is\n{}",
+        found.join("\n")
+    );
     eventually(async || {
         let ready = read(world, "/readyz?verbose").await?;
         for check in ["quorum", "caught_up", "not_draining", "disk_space"] {
@@ -98,31 +115,50 @@ async fn metrics(world: &World) -> anyhow::Result<String> {
 
 async fn read(world: &World, path: &str) -> anyhow::Result<String> {
     let reply = world.cluster.client(0).download(path).await?;
-    let bytes = reply.bytes(METRICS_BYTES_MAX, PATIENCE).await.map_err(|error| anyhow::anyhow!("{error:?}"))?;
+    let bytes = reply
+        .bytes(METRICS_BYTES_MAX, PATIENCE)
+        .await
+        .map_err(|error| anyhow::anyhow!("{error:?}"))?;
     Ok(String::from_utf8(bytes.to_vec())?)
 }
 
-/// Every line is an object that says when, how bad and what; of an election it says the term, of a job its jid.
+/// Every line is an object that says when, how bad and what; of an election it says the term, of a
+/// job its jid.
 fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
     let fleet = &world.cluster.fleet;
     let read = |dir: &Path| -> anyhow::Result<Vec<Value>> {
         let text = std::fs::read_to_string(dir.join("log"))?;
-        text.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned())).collect()
+        text.lines()
+            .map(|line| serde_json::from_str(line).with_context(|| line.to_owned()))
+            .collect()
     };
     let master = read(&fleet.masters[0].dir)?;
     let minion = read(&fleet.minions[0].dir)?;
     for line in master.iter().chain(&minion) {
-        ensure!(line["timestamp"].is_string() && line["level"].is_string() && line["message"].is_string(), "{line}");
+        ensure!(
+            line["timestamp"].is_string()
+                && line["level"].is_string()
+                && line["message"].is_string(),
+            "{line}"
+        );
     }
-    let leads = master.iter().find(|line| line["message"] == "this master leads").context("no election was told")?;
+    let leads = master
+        .iter()
+        .find(|line| line["message"] == "this master leads")
+        .context("no election was told")?;
     ensure!(leads["term"].as_u64() >= Some(1), "{leads}");
-    ensure!(minion.iter().any(|line| line["jid"] == jid), "the minion says nothing of job {jid}: {minion:?}");
+    ensure!(
+        minion.iter().any(|line| line["jid"] == jid),
+        "the minion says nothing of job {jid}: {minion:?}"
+    );
     Ok(())
 }
 
-/// Both programs say that they are ready, how they are, again and again that they are alive, and that they end.
+/// Both programs say that they are ready, how they are, again and again that they are alive, and
+/// that they end.
 async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
-    let dirs = [world.cluster.fleet.masters[0].dir.clone(), world.cluster.fleet.minions[0].dir.clone()];
+    let dirs =
+        [world.cluster.fleet.masters[0].dir.clone(), world.cluster.fleet.minions[0].dir.clone()];
     let mut sockets = Vec::new();
     for dir in &dirs {
         sockets.push(UnixDatagram::bind(dir.join("notify"))?);
@@ -154,11 +190,13 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
     hear(&sockets[1], &["STOPPING=1"], &[]).await.context("the minion")
 }
 
-/// A master that a drill freezes asks for so much more patience first, and gives it back when it goes on.
+/// A master that a drill freezes asks for so much more patience first, and gives it back when it
+/// goes on.
 async fn a_freeze_is_borne(world: &World, socket: &UnixDatagram) -> anyhow::Result<()> {
     let mut client = world.cluster.client(0);
     client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
-    let begin = DrillRequest::Begin { drill: "d".into(), title: "a freeze".into(), lease_ms: 20_000 };
+    let begin =
+        DrillRequest::Begin { drill: "d".into(), title: "a freeze".into(), lease_ms: 20_000 };
     client.post::<_, DrillView>("/v1/drill", &begin).await?;
     let fault = Fault::Freeze { duration_ms: 1_500 };
     let strike = DrillRequest::Inject { drill: "d".into(), fault, duration_ms: 1_500 };
@@ -177,7 +215,8 @@ async fn hear(socket: &UnixDatagram, wanted: &[&str], statuses: &[&str]) -> anyh
             let length = socket.recv(&mut bytes).await?;
             for line in String::from_utf8_lossy(&bytes[..length]).lines() {
                 left.next_if(|wanted| **wanted == line);
-                status |= line.starts_with("STATUS=") && statuses.iter().any(|words| line.contains(words));
+                status |= line.starts_with("STATUS=")
+                    && statuses.iter().any(|words| line.contains(words));
                 said.push(line.to_owned());
             }
         }

@@ -1,5 +1,6 @@
-//! Two of three disks are gone for good: the survivor says what it holds and what it cannot know, carries on alone with every
-//! entry that it held, and its minions come back. A lost master that returns is refused.
+//! Two of three disks are gone for good: the survivor says what it holds and what it cannot know,
+//! carries on alone with every entry that it held, and its minions come back. A lost master that
+//! returns is refused.
 
 use crate::support::backup_steps::{Writer, job_of, master_command};
 use anyhow::{Context, ensure};
@@ -12,7 +13,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// Where the command dies: before and after each of its two writes, and once before it has begun to write.
+/// Where the command dies: before and after each of its two writes, and once before it has begun to
+/// write.
 const DIES_AT: [&str; 5] = [
     "log.append.before=abort@1",
     "log.sync.after=abort@1",
@@ -22,7 +24,8 @@ const DIES_AT: [&str; 5] = [
 ];
 
 fn report_of(plan: &str) -> anyhow::Result<(String, Value)> {
-    let line = plan.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
+    let line =
+        plan.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
     Ok((line.to_owned(), serde_json::from_str(line)?))
 }
 
@@ -46,8 +49,14 @@ fn apply_words(world: &World, cluster: &str) -> Vec<String> {
     words.into_iter().chain(world.cluster.fleet.root_key()).collect()
 }
 
-/// On a copy of the survivor's directory, the command dies at `spec` and is run again: the same comes of it.
-fn dies_and_is_repeated(world: &World, survivor: usize, spec: &str, cluster: &str) -> anyhow::Result<()> {
+/// On a copy of the survivor's directory, the command dies at `spec` and is run again: the same
+/// comes of it.
+fn dies_and_is_repeated(
+    world: &World,
+    survivor: usize,
+    spec: &str,
+    cluster: &str,
+) -> anyhow::Result<()> {
     let data = world.cluster.fleet.masters[survivor].data();
     let twin = data.with_file_name("twin");
     copy(&data, &twin)?;
@@ -56,19 +65,28 @@ fn dies_and_is_repeated(world: &World, survivor: usize, spec: &str, cluster: &st
     apply.extend(["--data-dir".into(), dir.clone()]);
     let apply: Vec<&str> = apply.iter().map(String::as_str).collect();
     let mut dying = Command::new(&world.cluster.fleet.binaries().master);
-    dying.args(&apply).arg("-c").arg(world.cluster.fleet.masters[survivor].config()).env(FAULTS, spec);
+    dying
+        .args(&apply)
+        .arg("-c")
+        .arg(world.cluster.fleet.masters[survivor].config())
+        .env(FAULTS, spec);
     let died = dying.output()?;
     ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
     let checked = master_command(world, survivor, &["check", "--data-dir", &dir])?;
     ensure!(checked.status.success(), "{spec}: {}", said(&checked));
     let again = master_command(world, survivor, &apply)?;
     ensure!(again.status.success(), "{spec}: {}", said(&again));
-    ensure!(String::from_utf8_lossy(&again.stdout).contains("generation 2"), "{spec}: {}", said(&again));
+    ensure!(
+        String::from_utf8_lossy(&again.stdout).contains("generation 2"),
+        "{spec}: {}",
+        said(&again)
+    );
     Ok(std::fs::remove_dir_all(&twin)?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() -> anyhow::Result<()> {
+async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() -> anyhow::Result<()>
+{
     let mut world = World::calm(3, 2).await?;
     let writer = Writer::start(&world, &[0, 1, 2]);
     writer.wait_for(30).await?;
@@ -77,7 +95,8 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let lost: Vec<usize> = (0..3).filter(|number| *number != survivor).collect();
     let keys = world.cluster.client(survivor).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
 
-    // One more write reaches the survivor's disk and no other: the client never hears what became of it.
+    // One more write reaches the survivor's disk and no other: the client never hears what became
+    // of it.
     for number in &lost {
         let process = world.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
         ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
@@ -96,7 +115,8 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         std::fs::rename(&data, data.with_file_name("returns"))?;
     }
 
-    // The plan: not while it runs; then what is held, what is brought back, what the survivor cannot know.
+    // The plan: not while it runs; then what is held, what is brought back, what the survivor
+    // cannot know.
     let running = master_command(&world, survivor, &["recover", "plan"])?;
     ensure!(running.status.code() == Some(75), "{}", said(&running));
     world.kill_master(survivor)?;
@@ -119,12 +139,15 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     ] {
         ensure!(plan.contains(words), "{words:?} is not in:\n{plan}");
     }
-    // The others' reports would be compared: with one of them there is a majority and nothing to recover.
+    // The others' reports would be compared: with one of them there is a majority and nothing to
+    // recover.
     let mut other = report.clone();
-    let lost_id = report["voters"].as_array().context("voters")?.iter().map(|voter| voter[0].clone());
+    let lost_id =
+        report["voters"].as_array().context("voters")?.iter().map(|voter| voter[0].clone());
     other["master"] = lost_id.into_iter().find(|id| *id != report["master"]).context("another")?;
     other["last"] = (held - 1).into();
-    let both = master_command(&world, survivor, &["recover", "plan", "--report", &other.to_string()])?;
+    let both =
+        master_command(&world, survivor, &["recover", "plan", "--report", &other.to_string()])?;
     ensure!(String::from_utf8_lossy(&both.stdout).contains("not needed"), "{} {line}", said(&both));
 
     // Applying it: the right cluster only, harmless to be killed at any time, and to be repeated.
@@ -141,20 +164,30 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let applied = apply(&cluster)?;
     ensure!(applied.status.code() == Some(0), "{}", said(&applied));
     let again = apply(&cluster)?;
-    ensure!(again.status.code() == Some(64) && said(&again).contains("the only voter"), "{}", said(&again));
+    ensure!(
+        again.status.code() == Some(64) && said(&again).contains("the only voter"),
+        "{}",
+        said(&again)
+    );
     let checked = master_command(&world, survivor, &["check"])?;
     ensure!(checked.status.success(), "{}", said(&checked));
 
-    // It serves with everything that it held, the unanswered write as well, and its minions come back.
+    // It serves with everything that it held, the unanswered write as well, and its minions come
+    // back.
     world.start_master(survivor)?;
     let status = world.cluster.wait_for_serving(survivor, SETTLE).await?;
     ensure!(status.master_list == (2, 1) && status.members.len() == 1, "{status:?}");
-    ensure!(status.cluster.to_string() == cluster && status.ca_fingerprint.to_string() == world.cluster.ca_fingerprint);
+    ensure!(
+        status.cluster.to_string() == cluster
+            && status.ca_fingerprint.to_string() == world.cluster.ca_fingerprint
+    );
     let mut client = world.cluster.client(survivor);
     let settings = client.get::<Value>("/v1/config", "").await?.value;
     ensure!(settings["job_ttl_ms"] == last, "the unacknowledged write is gone: {settings}");
     for write in &acknowledged.jobs {
-        jobs::look_up(&mut client, write.what).await.with_context(|| format!("{write:?} is lost"))?;
+        jobs::look_up(&mut client, write.what)
+            .await
+            .with_context(|| format!("{write:?} is lost"))?;
     }
     let after = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
     ensure!(after == keys, "{after:?}");
@@ -165,7 +198,8 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     returns_in_vain(&mut world, survivor, &lost).await?;
 
     // New ones join, under fresh ids.
-    let known = world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let known =
+        world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(known.members.len() == 1, "{known:?}");
     let token = world.saltern(&[survivor], &["cluster", "join-token", "--uses", "2"])?;
     let token = String::from_utf8(token.stdout)?.trim().to_owned();
@@ -174,14 +208,16 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         world.start_master(*number)?;
     }
     world.cluster.wait_for_voters(3).await?;
-    let status = world.cluster.client(lost[0]).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status =
+        world.cluster.client(lost[0]).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     let fresh = status.members.iter().filter(|member| member.id.0 > 1000).count();
     ensure!(fresh == 2, "{status:?}");
     Ok(())
 }
 
-/// A lost master comes back with its old disk: the survivor does not speak to it, it serves no minion, and it does not get a
-/// new id for its old name. When a whole majority of them does, minions that have met the survivor do not obey them.
+/// A lost master comes back with its old disk: the survivor does not speak to it, it serves no
+/// minion, and it does not get a new id for its old name. When a whole majority of them does,
+/// minions that have met the survivor do not obey them.
 async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> anyhow::Result<()> {
     for number in lost {
         let data = world.cluster.fleet.masters[*number].data();
@@ -192,31 +228,43 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
     let data = world.cluster.fleet.masters[lost[0]].data();
     std::fs::remove_dir_all(&data)?;
     copy(&data.with_file_name("returns"), &data)?;
-    // The survivor stands still: no master tells the lost ones that they are of the past, and only minions can know it.
+    // The survivor stands still: no master tells the lost ones that they are of the past, and only
+    // minions can know it.
     world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.freeze();
     for number in lost {
         world.start_master(*number)?;
     }
-    world.cluster.wait_for_serving(lost[0], SETTLE).await.context("the lost ones are a quorum of the past")?;
+    world
+        .cluster
+        .wait_for_serving(lost[0], SETTLE)
+        .await
+        .context("the lost ones are a quorum of the past")?;
     let mark = world.dir.path().join("mark");
     let command = job_of("*", &format!("echo ran >> {}", mark.display()), 1_000);
     let view = jobs::run(&mut world.cluster.client(lost[0]), &command, SETTLE).await?;
-    ensure!(view.returns.is_empty() && view.missing.len() == 2, "minions obeyed lost masters: {view:?}");
+    ensure!(
+        view.returns.is_empty() && view.missing.len() == 2,
+        "minions obeyed lost masters: {view:?}"
+    );
     ensure!(!mark.exists(), "a lost master's job ran");
     // It goes on, and shows them the master list of the newer generation: they end by themselves.
     world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.thaw();
     for number in lost {
-        let process = world.cluster.fleet.masters[*number].process.as_mut().context("it was started")?;
+        let process =
+            world.cluster.fleet.masters[*number].process.as_mut().context("it was started")?;
         let ending = process.wait(SETTLE).await.context("a lost master goes on")?;
         ensure!(ending.status.code() == Some(77), "{:?}: {:?}", ending.status, ending.said);
         world.cluster.fleet.masters[*number].process = None;
     }
-    let status = world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status =
+        world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.len() == 1 && status.quorum, "{status:?}");
     for number in lost {
         std::fs::remove_dir_all(world.cluster.fleet.masters[*number].data())?;
     }
-    let view = jobs::run(&mut world.cluster.client(survivor), &jobs::for_all("test.ping", &[]), SETTLE).await?;
+    let view =
+        jobs::run(&mut world.cluster.client(survivor), &jobs::for_all("test.ping", &[]), SETTLE)
+            .await?;
     ensure!(view.returns.len() == 2, "{view:?}");
     Ok(())
 }

@@ -16,7 +16,8 @@ fn add_line(world: &mut World, number: usize, line: &str) -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn directories_of_a_lost_master_are_reported_until_another_master_takes_them_over() -> anyhow::Result<()> {
+async fn directories_of_a_lost_master_are_reported_until_another_master_takes_them_over()
+-> anyhow::Result<()> {
     let mut world = World::calm(3, 0).await?;
     let shell = Shell::of(&world)?;
     let file_roots = format!("file_roots: {{base: [{}/salt]}}", world.dir.path().display());
@@ -27,10 +28,12 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     world.kill_master(2)?;
     shell.run("echo second > $LAB/salt/motd")?;
 
-    let offline = "file_roots of base: edits are not published, because the master master-3 does not answer";
+    let offline =
+        "file_roots of base: edits are not published, because the master master-3 does not answer";
     shell.until("saltern doctor --no-local | grep 'members of master-3: it does not answer'")?;
     shell.says("saltern doctor --no-local", 1, &[offline, "saltern cluster remove master-3"])?;
-    shell.until(&format!("! saltern files update 2> $LAB/errors && grep '{offline}' $LAB/errors"))?;
+    shell
+        .until(&format!("! saltern files update 2> $LAB/errors && grep '{offline}' $LAB/errors"))?;
 
     shell.until("saltern cluster remove master-3 --yes")?;
     shell.until("saltern doctor --no-local | grep 'master-3 is no longer in the cluster'")?;
@@ -41,7 +44,8 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     Ok(())
 }
 
-/// Starts Prometheus with the shipped configuration, in which only the targets and the interval are replaced.
+/// Starts Prometheus with the shipped configuration, in which only the targets and the interval are
+/// replaced.
 fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Result<Process> {
     let lab = world.dir.path();
     let fleet = &world.cluster.fleet;
@@ -49,8 +53,10 @@ fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Resu
 
     let mut config = fs::read_to_string(shipped.join("scrape.yaml"))?.replace("15s", "1s");
     for (number, master) in (1..).zip(&fleet.masters) {
-        config = config
-            .replace(&format!("m{number}.example.org:4511"), &format!("{}:{}", master.address, fleet.ports().api));
+        config = config.replace(
+            &format!("m{number}.example.org:4511"),
+            &format!("{}:{}", master.address, fleet.ports().api),
+        );
     }
     fs::write(lab.join("scrape.yaml"), config)?;
     for rules in ["recording.yaml", "alerts.yaml"] {
@@ -64,13 +70,17 @@ fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Resu
         format!("--storage.tsdb.path={}/prometheus", lab.display()),
         format!("--web.listen-address={address}"),
     ];
-    let started = Process::start("prometheus", Path::new("prometheus"), &arguments, lab, &Default::default());
+    let started =
+        Process::start("prometheus", Path::new("prometheus"), &arguments, lab, &Default::default());
     started.context("`ops/setup --tests` installs Prometheus")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn prometheus_with_the_shipped_configuration_scrapes_a_master_that_got_a_new_id() -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 3, master_extra: CALM.into(), ..Wish::default() }).await?;
+async fn prometheus_with_the_shipped_configuration_scrapes_a_master_that_got_a_new_id()
+-> anyhow::Result<()> {
+    let mut world =
+        World::masters_of(Wish { masters: 3, master_extra: CALM.into(), ..Wish::default() })
+            .await?;
     let shell = Shell::of(&world)?;
 
     world.kill_master(2)?;
@@ -84,7 +94,8 @@ async fn prometheus_with_the_shipped_configuration_scrapes_a_master_that_got_a_n
     let address = format!("{}:9090", world.cluster.fleet.masters[0].address);
     let _prometheus = start_prometheus(&world, &shell, &address)?;
     let query = format!(
-        "curl -sS --noproxy '*' http://{address}/api/v1/query --data-urlencode 'query=sum(up{{job=\"saltern\"}})'"
+        "curl -sS --noproxy '*' http://{address}/api/v1/query --data-urlencode \
+         'query=sum(up{{job=\"saltern\"}})'"
     );
     shell.until(&format!("{query} | grep -F '\"3\"]'"))?;
     Ok(())

@@ -1,4 +1,5 @@
-//! Cluster settings in `master.yaml`: an edit takes effect at the next start, and an overridden key is reported.
+//! Cluster settings in `master.yaml`: an edit takes effect at the next start, and an overridden key
+//! is reported.
 
 use crate::support::namespace;
 use crate::support::shell::Shell;
@@ -29,13 +30,20 @@ async fn wait_for_log(world: &World, number: usize, words: &str) -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_dialling() -> anyhow::Result<()> {
-    let wish = Wish { masters: 1, minions: 1, master_extra: "auto_accept: true\n".into(), ..Wish::default() };
+async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_dialling()
+-> anyhow::Result<()> {
+    let wish = Wish {
+        masters: 1,
+        minions: 1,
+        master_extra: "auto_accept: true\n".into(),
+        ..Wish::default()
+    };
     let mut world = World::masters_of(wish).await?;
     let shell = Shell::of(&world)?;
     let findings = shell.run("saltern doctor --no-local || true")?;
 
-    // The minion starts while the master is frozen, so it has had no chance to be accepted under the old setting.
+    // The minion starts while the master is frozen, so it has had no chance to be accepted under
+    // the old setting.
     world.cluster.fleet.masters[0].process.iter().for_each(|master| master.freeze());
     world.cluster.fleet.write_minion(0, &world.cluster.ca_fingerprint)?;
     world.cluster.fleet.start_minion(0)?;
@@ -53,8 +61,10 @@ async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replaced_master_with_the_old_file_does_not_turn_auto_accept_back_on() -> anyhow::Result<()> {
-    let wish = Wish { masters: 3, master_extra: format!("{CALM}auto_accept: true\n"), ..Wish::default() };
+async fn a_replaced_master_with_the_old_file_does_not_turn_auto_accept_back_on()
+-> anyhow::Result<()> {
+    let wish =
+        Wish { masters: 3, master_extra: format!("{CALM}auto_accept: true\n"), ..Wish::default() };
     let mut world = World::masters_of(wish).await?;
     let shell = Shell::of(&world)?;
     shell.until("saltern config set auto_accept false")?;
@@ -82,7 +92,8 @@ async fn a_rejected_value_does_not_hold_back_the_other_edits() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_is_reported() -> anyhow::Result<()> {
+async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_is_reported()
+-> anyhow::Result<()> {
     let mut world = World::calm(3, 0).await?;
     let shell = Shell::of(&world)?;
 
@@ -95,10 +106,15 @@ async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_
     restart_with(&mut world, 2, "region:", "region:")?;
 
     // The first master reports what the third master's file says.
-    let overridden = "configuration has `keep_jobs_seconds: 604800`, but the cluster's setting is 3600";
+    let overridden =
+        "configuration has `keep_jobs_seconds: 604800`, but the cluster's setting is 3600";
     wait_for_log(&world, 2, overridden).await?;
     shell.until("saltern doctor --no-local | grep 'ERROR settings of master-3'")?;
-    shell.says("saltern doctor --no-local", 1, &[overridden, "saltern config set keep_jobs_seconds 604800"])?;
+    shell.says(
+        "saltern doctor --no-local",
+        1,
+        &[overridden, "saltern config set keep_jobs_seconds 604800"],
+    )?;
     shell.says("saltern cluster status", 0, &[overridden])?;
 
     // A value that does not suit the cluster is reported, and the master keeps running.
@@ -109,7 +125,8 @@ async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_for_systemd() -> anyhow::Result<()> {
+async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_for_systemd()
+-> anyhow::Result<()> {
     if !namespace::is_inside() {
         let name = "members::settings::a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_for_systemd";
         return namespace::run_inside("-rm", name);
@@ -117,9 +134,15 @@ async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_fo
     let directory = tempfile::tempdir()?;
     let path = directory.path().display();
     let mount = |arguments: &[&str]| {
-        std::process::Command::new(arguments[0]).args(&arguments[1..]).arg(directory.path()).status()
+        std::process::Command::new(arguments[0])
+            .args(&arguments[1..])
+            .arg(directory.path())
+            .status()
     };
-    ensure!(mount(&["mount", "-t", "tmpfs", "-o", "ro", "tmpfs"])?.success(), "cannot mount {path}");
+    ensure!(
+        mount(&["mount", "-t", "tmpfs", "-o", "ro", "tmpfs"])?.success(),
+        "cannot mount {path}"
+    );
 
     let master_extra = format!("backup_dir: {path}/backups\naudit_file: {path}/audit.log\n");
     let world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;

@@ -21,7 +21,9 @@ async fn watch_log(process: &Process, words: &str) -> anyhow::Result<()> {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(SETTLE, logged).await.with_context(|| format!("the log lacks {words:?}: {}", process.said()))
+    tokio::time::timeout(SETTLE, logged)
+        .await
+        .with_context(|| format!("the log lacks {words:?}: {}", process.said()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,7 +43,8 @@ async fn sigterm_ends_a_master_that_is_restarting_for_another_profile() -> anyho
 async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
 
-    // The errors came from requests that reached Raft after it had stopped, so every master gets a stream of them.
+    // The errors came from requests that reached Raft after it had stopped, so every master gets a
+    // stream of them.
     let mut writers = tokio::task::JoinSet::new();
     for number in (0..3).cycle().take(12) {
         let mut client = world.cluster.client(number);
@@ -57,7 +60,8 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
     for number in 0..3 {
         let master = master(&mut world, number)?;
         let has_restarted = |log: &str| log.matches("this master is running").count() >= 2;
-        eventually(async || has_restarted(&master.said()).then_some(()).context("no restart yet")).await?;
+        eventually(async || has_restarted(&master.said()).then_some(()).context("no restart yet"))
+            .await?;
 
         let log = master.said();
         let is_raft_error = |line: &&str| line.contains("ERROR") && line.contains("raft stopped");

@@ -1,4 +1,5 @@
-//! A master that cannot start says why in one line, with the exit code for it, and leaves nothing behind.
+//! A master that cannot start says why in one line, with the exit code for it, and leaves nothing
+//! behind.
 
 use saltern_consensus::pki::Credentials;
 use saltern_jepsen::real::{Wish, World, eventually, said};
@@ -47,9 +48,11 @@ fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
         assert_refused(&master(&init, &config), 78, &parts);
         assert!(!data.exists(), "{line} left a data directory");
     }
-    std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", config.display())).expect("a file");
+    std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", config.display()))
+        .expect("a file");
     assert_refused(&master(&init, &config), 78, &["master.yaml"]);
-    std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", data.display())).expect("a file");
+    std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", data.display()))
+        .expect("a file");
     assert_refused(&master(&["run"], &config), 78, &["init", "join"]);
     assert!(!data.exists(), "run left a data directory");
 }
@@ -85,13 +88,17 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect() -> anyhow::Result<()> {
+async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect()
+-> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
     // The remedy depends on the peers that the master has written down.
     eventually(async || {
         let held = Credentials::load(&SystemDisk, &world.cluster.fleet.masters[2].data())?;
         let masters = held.master_list.verify(&held.ca)?.masters.clone();
-        anyhow::ensure!(masters.iter().all(|master| master.state == MasterState::Active), "{masters:?}");
+        anyhow::ensure!(
+            masters.iter().all(|master| master.state == MasterState::Active),
+            "{masters:?}"
+        );
         Ok(())
     })
     .await?;
@@ -108,7 +115,8 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
         ("--region", "south", "`region: local`"),
         ("--zone", "cellar", "`zone: master-3`"),
     ] {
-        let parts = ["the cluster knows this master with", key, value, "saltern-master rejoin", "--force"];
+        let parts =
+            ["the cluster knows this master with", key, value, "saltern-master rejoin", "--force"];
         assert_refused(&master(&["run", flag, value], &config), 78, &parts);
     }
     let text = std::fs::read_to_string(&config)?.replace(&address.to_string(), &moved);
@@ -118,22 +126,34 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
     world.start_master(2)?;
     world.cluster.wait_for_voters(3).await?;
     let has_moved = |status: &ClusterStatus| {
-        status.members.iter().any(|member| member.zone == "cellar" && member.endpoints.session.host() == moved)
+        status
+            .members
+            .iter()
+            .any(|member| member.zone == "cellar" && member.endpoints.session.host() == moved)
     };
     world.cluster.wait(0, "the new address and zone", "/v1/cluster/status", has_moved).await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sent_to_rejoin() -> anyhow::Result<()> {
+async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sent_to_rejoin()
+-> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
     world.kill_master(0)?;
     let config = world.cluster.fleet.masters[0].config();
     for command in [&["run"][..], &["rejoin", "--force"], &["recover", "plan"]] {
         let refused = master(&[command, &["--id", "m2"]].concat(), &config);
-        assert_refused(&refused, 78, &["belongs to the master master-1", "configured as m2", "`data_dir`"]);
+        assert_refused(
+            &refused,
+            78,
+            &["belongs to the master master-1", "configured as m2", "`data_dir`"],
+        );
     }
-    assert_refused(&master(&["run", "--zone", "cellar"], &config), 78, &["cellar", "join a new master"]);
+    assert_refused(
+        &master(&["run", "--zone", "cellar"], &config),
+        78,
+        &["cellar", "join a new master"],
+    );
     world.start_master(0)?;
     Ok(world.cluster.wait_for_voters(1).await?)
 }

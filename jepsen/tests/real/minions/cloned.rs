@@ -6,12 +6,14 @@ use saltern_jepsen::real::World;
 use saltern_lab::fleet::process::Process;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_is_noticed_and_jobs_wait_for_an_operator_while_a_restart_is_none() -> anyhow::Result<()> {
+async fn a_copy_is_noticed_and_jobs_wait_for_an_operator_while_a_restart_is_none()
+-> anyhow::Result<()> {
     scenario(3).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_one_master_the_copy_is_noticed_when_the_replaced_agent_returns() -> anyhow::Result<()> {
+async fn with_one_master_the_copy_is_noticed_when_the_replaced_agent_returns() -> anyhow::Result<()>
+{
     scenario(1).await
 }
 
@@ -33,12 +35,25 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
     first.kill();
     ensure!(!shell.run("salt minion-1 cmd.run true && saltern minion list")?.contains("cloned"));
 
-    let arguments = ["run", "-c", &config, "--data-dir", &format!("{data}.copy")].map(str::to_owned);
-    let copy = Process::start("copy", &program, &arguments, format!("{data}.copy").as_ref(), &environment)?;
+    let arguments =
+        ["run", "-c", &config, "--data-dir", &format!("{data}.copy")].map(str::to_owned);
+    let copy = Process::start(
+        "copy",
+        &program,
+        &arguments,
+        format!("{data}.copy").as_ref(),
+        &environment,
+    )?;
     shell.until("saltern minion list | grep 'minion-1: cloned'")?;
-    shell.says("saltern doctor --no-local", 1, &["minions of minion-1: cloned", "key accept --fingerprint"])?;
+    shell.says(
+        "saltern doctor --no-local",
+        1,
+        &["minions of minion-1: cloned", "key accept --fingerprint"],
+    )?;
     let token = shell.run("saltern token create metrics --role viewer")?;
-    for (path, part) in [("/metrics", "saltern_minions_cloned 1"), ("/v1/events?from=1.0", r#""act":"cloned""#)] {
+    for (path, part) in
+        [("/metrics", "saltern_minions_cloned 1"), ("/v1/events?from=1.0", r#""act":"cloned""#)]
+    {
         let head = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {token}");
         let look = async {
             while !crate::security::permissions::ask(&world, &head, "").await?.contains(part) {}
@@ -61,7 +76,9 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
         &["cloned", "stop the minion on the copy"],
     )?;
     copy.kill();
-    shell.run(&format!("saltern key accept --fingerprint $(saltern-minion fingerprint -c {config})"))?;
+    shell.run(&format!(
+        "saltern key accept --fingerprint $(saltern-minion fingerprint -c {config})"
+    ))?;
     shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
     assert_eq!(shell.run("saltern minion list | grep cloned; cat $LAB/ran")?, "ran");
     Ok(())

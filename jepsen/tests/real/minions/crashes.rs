@@ -28,7 +28,8 @@ async fn a_job_outlives_the_death_of_its_minion() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again() -> anyhow::Result<()> {
+async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
+-> anyhow::Result<()> {
     let mut world = World::up(3, 2).await?;
     let mut burst = world.burst("machine", 20.0)?;
     let mut client = world.cluster.client(0);
@@ -45,30 +46,38 @@ async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
     let tally = world.settle(&burst, &[0, 1, 2]).await?;
     assert_exact(&tally, 6, "minions and jobs died");
     assert_eq!(tally.interrupted, 6, "every outcome says the truth");
-    let states = tally.views.iter().flat_map(|view| view.returns.values().map(|returned| returned.state));
+    let states =
+        tally.views.iter().flat_map(|view| view.returns.values().map(|returned| returned.state));
     assert!(states.into_iter().all(|state| state == Progress::Interrupted));
     Ok(())
 }
 
-async fn wait_for_starts(burst: &saltern_lab::fleet::burst::Burst, count: usize) -> anyhow::Result<()> {
+async fn wait_for_starts(
+    burst: &saltern_lab::fleet::burst::Burst,
+    count: usize,
+) -> anyhow::Result<()> {
     let started = async {
         while burst.starts().len() < count {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(SETTLE, started).await.map_err(|_| anyhow::anyhow!("only {:?} started", burst.starts()))
+    tokio::time::timeout(SETTLE, started)
+        .await
+        .map_err(|_| anyhow::anyhow!("only {:?} started", burst.starts()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mine_data_sent_through_one_master_is_read_through_another_before_and_after_a_failover() -> anyhow::Result<()> {
+async fn mine_data_sent_through_one_master_is_read_through_another_before_and_after_a_failover()
+-> anyhow::Result<()> {
     let wish = Wish { masters: 3, minions: 3, ..Wish::default() };
     let mut world = World::of(wish).await?;
     let fact = world.dir.path().join("fact");
     for round in 0..4 {
         let value = format!("value {round}");
         std::fs::write(&fact, &value)?;
-        let alive: Vec<usize> =
-            (0..3).filter(|number| world.cluster.fleet.masters[*number].process.is_some()).collect();
+        let alive: Vec<usize> = (0..3)
+            .filter(|number| world.cluster.fleet.masters[*number].process.is_some())
+            .collect();
         let mut send = jobs::job(TargetKind::Glob, "minion-1", "mine.send", &["fact".into()]);
         send.arguments.push(format!("cat {}", fact.display()).into());
         send.keywords.insert("mine_function".into(), "cmd.run".into());
@@ -83,7 +92,12 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
             let revision = format!("revision={}", newest_revision(&world, alive[0]).await?);
             let entries = client.get::<Vec<MineEntry>>(path, &revision).await?.value;
             let values: Vec<&Value> = entries.iter().map(|entry| &entry.value).collect();
-            assert_eq!(values, [&Value::String(value.clone())], "round {round}, read at master {}", asked + 1);
+            assert_eq!(
+                values,
+                [&Value::String(value.clone())],
+                "round {round}, read at master {}",
+                asked + 1
+            );
         }
         if round == 1 {
             let number = world.master_of(alive[0], "minion-1").await?;

@@ -1,4 +1,5 @@
-//! A minion whose host is in trouble: its disk is full or read-only, a directory has vanished, its name comes late.
+//! A minion whose host is in trouble: its disk is full or read-only, a directory has vanished, its
+//! name comes late.
 
 use crate::support::namespace;
 use crate::support::shell::Shell;
@@ -8,7 +9,10 @@ use saltern_jepsen::real::World;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::Result<()> {
     if !namespace::is_inside() {
-        return namespace::run_inside("-rm", "minions::host_failures::a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job");
+        return namespace::run_inside(
+            "-rm",
+            "minions::host_failures::a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job",
+        );
     }
     let mut world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
@@ -16,26 +20,38 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     let data = fleet.minions[0].data().display().to_string();
     fleet.minions[0].process.take().context("it runs")?.kill();
     shell.run(&format!(
-        "cp -a {data} $LAB/kept && mount -t tmpfs -o size=3m,nr_inodes=200 tmpfs {data} && cp -a $LAB/kept/. {data}"
+        "cp -a {data} $LAB/kept && mount -t tmpfs -o size=3m,nr_inodes=200 tmpfs {data} && \
+         cp -a $LAB/kept/. {data}"
     ))?;
     fleet.start_minion(0)?;
     let is_well = "salt minion-1 test.ping && ! saltern minion show minion-1 | grep trouble";
-    let is_ill =
-        |words: &str| shell.until(&format!("salt minion-1 test.ping && saltern minion show minion-1 | grep '{words}'"));
-    let fill = |how: &str| shell.until(is_well).and_then(|_| shell.run(&format!("cd {data} && {how}; true")));
+    let is_ill = |words: &str| {
+        shell.until(&format!(
+            "salt minion-1 test.ping && saltern minion show minion-1 | grep '{words}'"
+        ))
+    };
+    let fill = |how: &str| {
+        shell.until(is_well).and_then(|_| shell.run(&format!("cd {data} && {how}; true")))
+    };
 
     for how in ["head -c 4M /dev/zero > fill", "touch fill{1..200}"] {
         fill(how)?;
         is_ill("run on its reserve")?;
         shell.says("saltern doctor --no-local", 1, &["minions of minion-1", "left on device"])?;
         shell.says(&format!("salt minion-1 cmd.run 'ls {data}'"), 0, &["fill"])?;
-        shell.says(&format!("salt minion-1 cmd.run 'rm {data}/fill* && echo made room'"), 0, &["made room"])?;
+        shell.says(
+            &format!("salt minion-1 cmd.run 'rm {data}/fill* && echo made room'"),
+            0,
+            &["made room"],
+        )?;
     }
 
     // A result that is too long for the reserve waits, with the reason, and is not lost.
     fill("head -c 4M /dev/zero > fill")?;
     let jid = shell.start("minion-1 cmd.run 'seq 1 100000'")?;
-    shell.until(&format!("saltern job why {jid} | grep 'delivered, its data directory .* cannot be written'"))?;
+    shell.until(&format!(
+        "saltern job why {jid} | grep 'delivered, its data directory .* cannot be written'"
+    ))?;
     shell.run(&format!("salt minion-1 cmd.run 'rm {data}/fill'"))?;
     shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
 
@@ -51,7 +67,8 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none() -> anyhow::Result<()> {
+async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none()
+-> anyhow::Result<()> {
     if !namespace::is_inside() {
         return namespace::run_inside(
             "-ru",
@@ -64,8 +81,14 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     let data = fleet.minions[0].data().display().to_string();
     let config = fleet.minions[0].config().display().to_string();
     fleet.minions[0].process.take().context("it runs")?.kill();
-    shell.run(&format!("sed -i '/^id:/d' {config} && rm -r {data} && hostname localhost.localdomain"))?;
-    shell.says(&format!("timeout 60 saltern-minion run -c {config}"), 75, &["give this host a name, or set `id`"])?;
+    shell.run(&format!(
+        "sed -i '/^id:/d' {config} && rm -r {data} && hostname localhost.localdomain"
+    ))?;
+    shell.says(
+        &format!("timeout 60 saltern-minion run -c {config}"),
+        75,
+        &["give this host a name, or set `id`"],
+    )?;
     shell.says(
         &format!("timeout 60 saltern-minion run -c {config} --id localhost"),
         78,
@@ -79,6 +102,10 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     shell.run("hostname localhost")?;
     fleet.start_minion(0)?;
     shell.until("salt app-01.example.com test.ping")?;
-    shell.says(&format!("SALTERN_MINION_CONFIG={config} salt-call grains.get id"), 0, &["app-01.example.com"])?;
+    shell.says(
+        &format!("SALTERN_MINION_CONFIG={config} salt-call grains.get id"),
+        0,
+        &["app-01.example.com"],
+    )?;
     Ok(())
 }

@@ -1,8 +1,9 @@
-//! kill -9 of a minion, of a supervisor or of both, at every step of a job, with masters within reach and without: the job
-//! runs once at most, and every master holds exactly one outcome of it, the same.
+//! kill -9 of a minion, of a supervisor or of both, at every step of a job, with masters within
+//! reach and without: the job runs once at most, and every master holds exactly one outcome of it,
+//! the same.
 //!
-//! Each way to die has a minion of its own, and all die at the same time; a round repeats everything with other jobs. How
-//! often a job ran is counted on the disk.
+//! Each way to die has a minion of its own, and all die at the same time; a round repeats
+//! everything with other jobs. How often a job ran is counted on the disk.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::seen;
@@ -64,15 +65,18 @@ const DEATHS: [Death; 13] = [
     death(Way::Agent("outbox.remove.before"), &[Returned], &[1]),
 ];
 
-/// A job that is to be killed by pid runs until this file stands among the marks, or the marks are gone.
+/// A job that is to be killed by pid runs until this file stands among the marks, or the marks are
+/// gone.
 const ALL_KILLED: &str = "all-killed";
 
 /// A round: whether the masters are within reach while the minions are down.
 const ROUNDS: [bool; 3] = [true, false, true];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_everywhere() -> anyhow::Result<()> {
-    let mut world = World::of(Wish { masters: 3, minions: DEATHS.len(), ..Wish::default() }).await?;
+async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_everywhere()
+-> anyhow::Result<()> {
+    let mut world =
+        World::of(Wish { masters: 3, minions: DEATHS.len(), ..Wish::default() }).await?;
     for (round, reachable) in ROUNDS.into_iter().enumerate() {
         let marks = world.dir.path().join(format!("round-{round}"));
         std::fs::create_dir(&marks)?;
@@ -106,11 +110,16 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
                 .iter()
                 .for_each(|master| master.process.iter().for_each(|process| process.thaw()));
         }
-        check(&world, &jobs, &marks, &format!("round {round}, masters reachable: {reachable}")).await?;
+        check(&world, &jobs, &marks, &format!("round {round}, masters reachable: {reachable}"))
+            .await?;
     }
     for minion in &world.cluster.fleet.minions {
         let log = std::fs::read_to_string(minion.dir.join("log"))?;
-        ensure!(!log.contains("another outcome of this job was committed"), "{} sent two outcomes:\n{log}", minion.id);
+        ensure!(
+            !log.contains("another outcome of this job was committed"),
+            "{} sent two outcomes:\n{log}",
+            minion.id
+        );
     }
     Ok(())
 }
@@ -126,7 +135,10 @@ async fn submit_all(world: &World, marks: &Path) -> anyhow::Result<Vec<Submitted
                 "true".to_owned()
             }
             Way::AgentByPid | Way::SupervisorByPid | Way::BothByPid => {
-                format!("while [ -d {0} ] && [ ! -e {0}/{ALL_KILLED} ]; do sleep 0.2; done", marks.display())
+                format!(
+                    "while [ -d {0} ] && [ ! -e {0}/{ALL_KILLED} ]; do sleep 0.2; done",
+                    marks.display()
+                )
             }
         };
         let mark = mark_of(marks, number);
@@ -143,20 +155,34 @@ fn mark_of(marks: &Path, number: usize) -> PathBuf {
 }
 
 /// Waits until the victim has died, or kills it. A minion that is down afterwards has no process.
-async fn die(world: &mut World, number: usize, way: Way, jid: JobId, marks: &Path) -> anyhow::Result<()> {
+async fn die(
+    world: &mut World,
+    number: usize,
+    way: Way,
+    jid: JobId,
+    marks: &Path,
+) -> anyhow::Result<()> {
     let minion = &mut world.cluster.fleet.minions[number];
     match way {
         Way::Agent(_) => {
             let process = &mut minion.process;
-            until(|| process.as_mut().and_then(|process| process.ended())).await.context("the agent did not die")?;
+            until(|| process.as_mut().and_then(|process| process.ended()))
+                .await
+                .context("the agent did not die")?;
             *process = None;
         }
         Way::Supervisor(point) => {
             let log = minion.dir.join("log");
             let times = |text: String| seen(&text, point);
             let before = marks.join("..").join(format!("seen-{number}"));
-            let known = std::fs::read_to_string(&before).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
-            let died = until(|| std::fs::read_to_string(&log).ok().map(times).filter(|seen| *seen > known)).await;
+            let known = std::fs::read_to_string(&before)
+                .ok()
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(0);
+            let died = until(|| {
+                std::fs::read_to_string(&log).ok().map(times).filter(|seen| *seen > known)
+            })
+            .await;
             std::fs::write(&before, died.context("the supervisor did not die")?.to_string())?;
         }
         Way::AgentByPid | Way::SupervisorByPid | Way::BothByPid => {
@@ -167,7 +193,10 @@ async fn die(world: &mut World, number: usize, way: Way, jid: JobId, marks: &Pat
                 Way::SupervisorByPid => {
                     let work: Work = decode(&std::fs::read(started)?)?;
                     let pid = i32::try_from(work.pid).ok().and_then(rustix::process::Pid::from_raw);
-                    rustix::process::kill_process(pid.context("a pid")?, rustix::process::Signal::KILL)?;
+                    rustix::process::kill_process(
+                        pid.context("a pid")?,
+                        rustix::process::Signal::KILL,
+                    )?;
                 }
                 Way::BothByPid => {
                     minion.process = None;
@@ -194,23 +223,46 @@ async fn until<T>(mut wanted: impl FnMut() -> Option<T>) -> Option<T> {
     tokio::time::timeout(SETTLE, look).await.ok()
 }
 
-/// Every job is settled on every master, with the same one outcome, and ran as often as it may have.
-async fn check(world: &World, submitted: &[Submitted], marks: &Path, context: &str) -> anyhow::Result<()> {
+/// Every job is settled on every master, with the same one outcome, and ran as often as it may
+/// have.
+async fn check(
+    world: &World,
+    submitted: &[Submitted],
+    marks: &Path,
+    context: &str,
+) -> anyhow::Result<()> {
     for ((number, death), job) in DEATHS.iter().enumerate().zip(submitted) {
         let context = format!("{context}, {:?}", death.way);
         let mut first = None;
         for asked in 0..3 {
             let mut client = world.cluster.client(asked);
             let view = jobs::wait(&mut client, job.jid, SETTLE).await?;
-            ensure!(view.summary.state == JobState::Done, "{context}: still open: {:?}", view.missing);
-            ensure!(view.returns.len() == 1, "{context}: {} outcomes, missing {:?}", view.returns.len(), view.missing);
+            ensure!(
+                view.summary.state == JobState::Done,
+                "{context}: still open: {:?}",
+                view.missing
+            );
+            ensure!(
+                view.returns.len() == 1,
+                "{context}: {} outcomes, missing {:?}",
+                view.returns.len(),
+                view.missing
+            );
             let returns = first.get_or_insert_with(|| view.returns.clone());
-            ensure!(*returns == view.returns, "{context}: masters differ: {returns:?} and {:?}", view.returns);
+            ensure!(
+                *returns == view.returns,
+                "{context}: masters differ: {returns:?} and {:?}",
+                view.returns
+            );
             let outcome = view.returns.values().next().context("one")?;
             ensure!(death.outcomes.contains(&outcome.state), "{context}: {outcome:?}");
-            ensure!(outcome.state != Failed && !outcome.value.is_null(), "{context}: without a reason: {outcome:?}");
+            ensure!(
+                outcome.state != Failed && !outcome.value.is_null(),
+                "{context}: without a reason: {outcome:?}"
+            );
         }
-        let runs = std::fs::read_to_string(mark_of(marks, number)).unwrap_or_default().lines().count();
+        let runs =
+            std::fs::read_to_string(mark_of(marks, number)).unwrap_or_default().lines().count();
         ensure!(death.runs.contains(&runs), "{context}: ran {runs} times");
     }
     Ok(())

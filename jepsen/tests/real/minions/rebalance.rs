@@ -1,8 +1,9 @@
-//! A fourth master joins three that work, and about a quarter of the fleet comes to work through it by itself, while one job after the
-//! other runs on every minion: none of their returns is lost, and none comes twice.
+//! A fourth master joins three that work, and about a quarter of the fleet comes to work through it
+//! by itself, while one job after the other runs on every minion: none of their returns is lost,
+//! and none comes twice.
 //!
-//! The minions are a swarm, which counts by itself how often each job began on each minion. They are told of three masters; of the
-//! fourth one they hear from the master list.
+//! The minions are a swarm, which counts by itself how often each job began on each minion. They
+//! are told of three masters; of the fourth one they hear from the master list.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{CALM, SETTLE, World, faults, said, swarm};
@@ -15,14 +16,15 @@ use std::time::Duration;
 /// Minions: a quarter of them is fifteen.
 const MINIONS: usize = 60;
 
-/// The part that comes falls with the minions' names and the masters' addresses, which differ from run to run. Fewer or more than
-/// these come about once in a hundred thousand runs.
+/// The part that comes falls with the minions' names and the masters' addresses, which differ from
+/// run to run. Fewer or more than these come about once in a hundred thousand runs.
 const PART: std::ops::RangeInclusive<usize> = 3..=31;
 
 /// Pause between two jobs.
 const JOB_EVERY: Duration = Duration::from_millis(500);
 
-/// No minion moved for so many jobs: it is over. A master calls its minions home ten times a second.
+/// No minion moved for so many jobs: it is over. A master calls its minions home ten times a
+/// second.
 const STILL_JOBS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,7 +57,10 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
         // Before the first one came there is nothing that could be over.
         still = if now == here && now >= *PART.start() { still + 1 } else { 0 };
         here = now;
-        ensure!(clock.monotonic() < 2 * SETTLE, "{now} of {MINIONS} minions came to {name}: {figures:?}");
+        ensure!(
+            clock.monotonic() < 2 * SETTLE,
+            "{now} of {MINIONS} minions came to {name}: {figures:?}"
+        );
     }
     println!(
         "{here} of {MINIONS} minions work through {name}, {:.1} s after its start",
@@ -72,7 +77,8 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
             jobs::wait(&mut world.cluster.client(3), *jid, SETTLE).await?,
         ];
         for view in &views {
-            let whole = view.returns.len() == MINIONS && view.returns.values().all(|returned| returned.success);
+            let whole = view.returns.len() == MINIONS
+                && view.returns.values().all(|returned| returned.success);
             ensure!(whole, "{jid}: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
         }
         ensure!(views[0].returns == views[1].returns, "{jid}: two masters hold different returns");
@@ -80,7 +86,12 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     let figures = swarm.figures().await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
     let starts = jids.len() * MINIONS;
-    ensure!(figures.jobs == starts as u64, "{} starts of {} jobs on {MINIONS} minions", figures.jobs, jids.len());
+    ensure!(
+        figures.jobs == starts as u64,
+        "{} starts of {} jobs on {MINIONS} minions",
+        figures.jobs,
+        jids.len()
+    );
     ensure!(figures.ready == MINIONS, "{figures:?}");
     swarm.quit().await?;
     Ok(())

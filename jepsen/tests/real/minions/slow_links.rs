@@ -1,4 +1,5 @@
-//! A minion behind a slow link keeps its sessions, and Saltern selects BBR where the system's default is CUBIC.
+//! A minion behind a slow link keeps its sessions, and Saltern selects BBR where the system's
+//! default is CUBIC.
 
 use crate::support::namespace;
 use anyhow::{Context, ensure};
@@ -12,7 +13,8 @@ fn run_inside(name: &str) -> anyhow::Result<()> {
     namespace::run_inside("-mn", &format!("minions::slow_links::{name}"))
 }
 
-/// Starts two masters, so that the minion has a standby session, and puts the minion behind the slow link.
+/// Starts two masters, so that the minion has a standby session, and puts the minion behind the
+/// slow link.
 async fn slow_testbed() -> anyhow::Result<Testbed> {
     let mut testbed = Testbed::start(2, "", "").await?;
     testbed.connect_through(SLOW_LINK).await?;
@@ -76,12 +78,17 @@ async fn every_connection_uses_bbr_although_its_route_says_cubic() -> anyhow::Re
         return run_inside("every_connection_uses_bbr_although_its_route_says_cubic");
     }
     let mut testbed = Testbed::start(2, "", "").await?;
-    testbed.connect_through(AccessLink { round_trip: SLOW_LINK.round_trip / 10, ..SLOW_LINK }).await?;
+    testbed
+        .connect_through(AccessLink { round_trip: SLOW_LINK.round_trip / 10, ..SLOW_LINK })
+        .await?;
 
     // Each host has at least three connections: sessions, the fan-out, or those between masters.
     for member in ["minion-1", "master-1", "master-2"] {
         let algorithms = testbed.congestion_algorithms(member)?;
-        ensure!(algorithms.len() >= 3 && algorithms.iter().all(|name| name == "bbr"), "{member}: {algorithms:?}");
+        ensure!(
+            algorithms.len() >= 3 && algorithms.iter().all(|name| name == "bbr"),
+            "{member}: {algorithms:?}"
+        );
     }
     Ok(())
 }
@@ -97,7 +104,10 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
     // The minion works, with the default of its route.
     assert_eq!(testbed.run_job(jobs::for_all("test.ping", &[])).await?, true);
     let algorithms = testbed.congestion_algorithms("minion-1")?;
-    ensure!(!algorithms.is_empty() && algorithms.iter().all(|name| name == "cubic"), "{algorithms:?}");
+    ensure!(
+        !algorithms.is_empty() && algorithms.iter().all(|name| name == "cubic"),
+        "{algorithms:?}"
+    );
 
     let fleet = &testbed.cluster.fleet;
     for process in [&fleet.masters[0].process, &fleet.minions[0].process] {
@@ -105,15 +115,21 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
         assert_eq!(log.matches("the kernel refuses tcp_congestion absent").count(), 1, "{log}");
     }
 
-    let of_masters = |status: &ClusterStatus| status.members.iter().all(|master| master.congestion_refusal.is_some());
+    let of_masters = |status: &ClusterStatus| {
+        status.members.iter().all(|master| master.congestion_refusal.is_some())
+    };
     testbed.cluster.wait(0, "the masters' refusals", "/v1/cluster/status", of_masters).await?;
-    let of_minion = |list: &MinionList| list.minions.iter().all(|minion| minion.congestion_refusal.is_some());
+    let of_minion =
+        |list: &MinionList| list.minions.iter().all(|minion| minion.congestion_refusal.is_some());
     testbed.cluster.wait(0, "the minion's refusal", "/v1/minions", of_minion).await?;
 
     // Two masters tolerate no failure, so `doctor` exits with 1 whatever else it finds.
     let fleet = &testbed.cluster.fleet;
     let mut doctor = std::process::Command::new(&fleet.binaries().cli);
-    doctor.args(["doctor", "--no-local"]).env("SALTERN_SERVER", fleet.server_list()).env("NO_COLOR", "1");
+    doctor
+        .args(["doctor", "--no-local"])
+        .env("SALTERN_SERVER", fleet.server_list())
+        .env("NO_COLOR", "1");
     let expected = ["congestion of master-1, master-2, minion-1", "modprobe tcp_absent"];
     crate::support::shell::judge("saltern doctor", &doctor.output()?, 1, &expected).map(drop)
 }

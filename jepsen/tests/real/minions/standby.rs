@@ -1,5 +1,6 @@
-//! Minions that hold a standby session with another master: their master is killed or frozen in the middle of jobs, or an operator
-//! sends them elsewhere, and every one of them works again, with nothing lost and nothing started twice.
+//! Minions that hold a standby session with another master: their master is killed or frozen in the
+//! middle of jobs, or an operator sends them elsewhere, and every one of them works again, with
+//! nothing lost and nothing started twice.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact, said};
@@ -54,7 +55,8 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
     let others = others_of(number);
     let name = world.cluster.fleet.masters[number].name.clone();
     // One that has just started hears within seconds where every minion is.
-    let known = |list: &MinionList| list.minions.iter().all(|view| view.presence == Presence::Connected);
+    let known =
+        |list: &MinionList| list.minions.iter().all(|view| view.presence == Presence::Connected);
     world.cluster.wait(others[0], "every minion to be known", "/v1/minions", known).await?;
     let output = world.saltern(&others, &["minion", "move", "minion-[1-3]", "--to", &name])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
@@ -74,8 +76,11 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         submit(&mut burst, world, &others, &began).await?;
     }
     let times = works_through_others(world, &burst, number, &began).await?;
-    let own: Vec<Duration> =
-        times.iter().filter(|(minion, _)| orphans.contains(minion)).map(|(_, time)| *time).collect();
+    let own: Vec<Duration> = times
+        .iter()
+        .filter(|(minion, _)| orphans.contains(minion))
+        .map(|(_, time)| *time)
+        .collect();
     let slowest = own.iter().max().copied().unwrap_or_default();
     println!(
         "{fault:?}: the last of {} minions answers through another master after {:.1} s",
@@ -83,7 +88,11 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         secs(slowest)
     );
     let promoted = came(world, &others, "lost")? - promoted;
-    ensure!(promoted >= orphans.len() as f64, "only {promoted} of {} came for a lost master", orphans.len());
+    ensure!(
+        promoted >= orphans.len() as f64,
+        "only {promoted} of {} came for a lost master",
+        orphans.len()
+    );
     match fault {
         Fault::Killed => world.start_master(number)?,
         Fault::Frozen => {
@@ -107,8 +116,8 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who_stayed_and_why() -> anyhow::Result<()>
-{
+async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who_stayed_and_why()
+-> anyhow::Result<()> {
     let mut world = world().await?;
     world.wait_for_second_sessions(MINIONS).await?;
     let number = busiest(&world).await?;
@@ -126,9 +135,14 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let output = world.saltern(&[0, 1, 2], &["minion", "move", "minion-*", "--to", &to])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
     let words = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(words.starts_with(&format!("moved {} of {MINIONS} minions, {there} ", MINIONS - there)), "{words}");
+    ensure!(
+        words.starts_with(&format!("moved {} of {MINIONS} minions, {there} ", MINIONS - there)),
+        "{words}"
+    );
     let all_there = |list: &MinionList| {
-        list.minions.iter().all(|view| view.presence == Presence::Connected && view.master.as_ref() == Some(&to))
+        list.minions
+            .iter()
+            .all(|view| view.presence == Presence::Connected && view.master.as_ref() == Some(&to))
     };
     for asked in 0..3 {
         world.cluster.wait(asked, "all minions to be there", "/v1/minions", all_there).await?;
@@ -144,13 +158,19 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let event = tokio::time::timeout(SETTLE, moved).await??;
     ensure!(event["data"]["minions"][0]["to"] == to.as_str(), "{event}");
 
-    // Back, without a destination: each minion chooses one, and none stays. Repeating the request changes nothing.
+    // Back, without a destination: each minion chooses one, and none stays. Repeating the request
+    // changes nothing.
     burst.submit(&mut world.cluster.client(0)).await?;
     let output = world.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
-    ensure!(String::from_utf8_lossy(&output.stdout).starts_with("moved 2 of 2 minions\n"), "{}", said(&output));
+    ensure!(
+        String::from_utf8_lossy(&output.stdout).starts_with("moved 2 of 2 minions\n"),
+        "{}",
+        said(&output)
+    );
     let have_left = |list: &MinionList| {
-        let mut sent = list.minions.iter().filter(|view| ["minion-1", "minion-2"].contains(&view.id.as_str()));
+        let mut sent =
+            list.minions.iter().filter(|view| ["minion-1", "minion-2"].contains(&view.id.as_str()));
         sent.all(|view| view.master.as_deref().is_some_and(|master| master != to))
     };
     world.cluster.wait(1, "both to have left", "/v1/minions", have_left).await?;
@@ -186,7 +206,12 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
         ensure!(parts.iter().all(|part| words.contains(part)), "{arguments:?}: {words}");
         Ok(())
     };
-    check(world, &["minion", "move", "mail-*"], 2, &["no accepted minion matches \"mail-*\"", "was moved"])?;
+    check(
+        world,
+        &["minion", "move", "mail-*"],
+        2,
+        &["no accepted minion matches \"mail-*\"", "was moved"],
+    )?;
     let known = ["there is no master \"m9\"", &draining, &dead];
     check(world, &["minion", "move", "minion-1", "--to", "m9"], 1, &known)?;
     let output = world.saltern(&[others[0]], &["cluster", "drain", &draining, "--yes"])?;
@@ -198,8 +223,13 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
     ensure!(output.status.code() == Some(0), "{}", said(&output));
     world.kill_master(number)?;
     let down = format!("master {dead} does not answer");
-    let is_down = |status: &ClusterStatus| status.members.iter().any(|one| one.name == dead && !one.reachable);
-    world.cluster.wait(others[0], "the dead master to be missed", "/v1/cluster/status", is_down).await?;
+    let is_down = |status: &ClusterStatus| {
+        status.members.iter().any(|one| one.name == dead && !one.reachable)
+    };
+    world
+        .cluster
+        .wait(others[0], "the dead master to be missed", "/v1/cluster/status", is_down)
+        .await?;
     check(world, &["minion", "move", "minion-1", "--to", &dead], 1, &[&down, "leave --to away"])
 }
 
@@ -208,18 +238,22 @@ async fn columns(world: &mut World, asked: usize) -> anyhow::Result<()> {
     let ping = jobs::job(TargetKind::Glob, "minion-[1-8]", "test.ping", &[]);
     let jid = jobs::run(&mut world.cluster.client(asked), &ping, SETTLE).await?.summary.jid;
     let measured = |list: &MinionList| {
-        let connected: Vec<_> = list.minions.iter().filter(|view| view.presence == Presence::Connected).collect();
+        let connected: Vec<_> =
+            list.minions.iter().filter(|view| view.presence == Presence::Connected).collect();
         let whole = list.masters_heard == 2 && connected.len() == MINIONS - 1;
         whole
-            && connected
-                .iter()
-                .all(|view| view.round_trip_us.is_some() && view.last_job == Some(jid) && view.version.is_some())
+            && connected.iter().all(|view| {
+                view.round_trip_us.is_some() && view.last_job == Some(jid) && view.version.is_some()
+            })
     };
     world.cluster.wait(asked, "every round trip to be known", "/v1/minions", measured).await?;
     let output = world.saltern(&[asked], &["minion", "list", "-o", "table"])?;
     let words = String::from_utf8_lossy(&output.stdout).into_owned();
     let heading = ["MINION", "PRESENCE", "MASTER", "SINCE", "ROUND TRIP", "VERSION", "LAST JOB"];
-    ensure!(heading.iter().all(|word| words.lines().next().is_some_and(|line| line.contains(word))), "{words}");
+    ensure!(
+        heading.iter().all(|word| words.lines().next().is_some_and(|line| line.contains(word))),
+        "{words}"
+    );
     ensure!(words.contains(" ms ") && words.contains(&jid.to_string()), "{words}");
     let coverage = format!("connected {} of {MINIONS} (2/3 masters)", MINIONS - 1);
     ensure!(words.contains(&coverage), "{words}");
@@ -234,7 +268,10 @@ fn others_of(number: usize) -> [usize; 2] {
     [(number + 1) % 3, (number + 2) % 3]
 }
 
-fn process_of(world: &World, number: usize) -> anyhow::Result<&saltern_lab::fleet::process::Process> {
+fn process_of(
+    world: &World,
+    number: usize,
+) -> anyhow::Result<&saltern_lab::fleet::process::Process> {
     world.cluster.fleet.masters[number].process.as_ref().context("it runs")
 }
 
@@ -243,7 +280,10 @@ async fn attached_to(world: &World, number: usize, asked: usize) -> anyhow::Resu
     let name = &world.cluster.fleet.masters[number].name;
     let list = world.cluster.client(asked).get::<MinionList>("/v1/minions", "").await?.value;
     let here = list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
-    Ok(here.filter(|view| view.master.as_ref() == Some(name)).map(|view| view.id.to_string()).collect())
+    Ok(here
+        .filter(|view| view.master.as_ref() == Some(name))
+        .map(|view| view.id.to_string())
+        .collect())
 }
 
 /// The master with the most minions.
@@ -273,7 +313,12 @@ async fn started(burst: &Burst) -> anyhow::Result<()> {
 }
 
 /// Submits a job, as often as it takes: the leader may have been the one that was hit.
-async fn submit(burst: &mut Burst, world: &World, through: &[usize], began: &SystemClock) -> anyhow::Result<()> {
+async fn submit(
+    burst: &mut Burst,
+    world: &World,
+    through: &[usize],
+    began: &SystemClock,
+) -> anyhow::Result<()> {
     while let Err(error) = burst.submit(&mut world.cluster.client_of(through)).await {
         ensure!(began.monotonic() < SETTLE, "no job is taken: {error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -281,8 +326,8 @@ async fn submit(burst: &mut Burst, world: &World, through: &[usize], began: &Sys
     Ok(())
 }
 
-/// When each minion had begun the last job that was submitted, which reached it through another master than the one that was
-/// hit; counted from `began`.
+/// When each minion had begun the last job that was submitted, which reached it through another
+/// master than the one that was hit; counted from `began`.
 async fn works_through_others(
     world: &World,
     burst: &Burst,
@@ -297,12 +342,21 @@ async fn works_through_others(
                 times.entry(minion).or_insert_with(|| began.monotonic());
             }
         }
-        ensure!(began.monotonic() < SETTLE, "after {SETTLE:?} only {} of {MINIONS} work: {times:?}", times.len());
+        ensure!(
+            began.monotonic() < SETTLE,
+            "after {SETTLE:?} only {} of {MINIONS} work: {times:?}",
+            times.len()
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     // What they do with it comes back through others, too.
     let name = &world.cluster.fleet.masters[gone].name;
-    let view = jobs::wait(&mut world.cluster.client_of(&others_of(gone)), burst.submitted[last].jid, SETTLE).await?;
+    let view = jobs::wait(
+        &mut world.cluster.client_of(&others_of(gone)),
+        burst.submitted[last].jid,
+        SETTLE,
+    )
+    .await?;
     ensure!(view.returns.values().all(|returned| returned.master != *name), "{:?}", view.returns);
     Ok(times)
 }

@@ -1,8 +1,9 @@
-//! Three hundred minions change masters without a loss: every job of a burst is answered by all of them, once, although the
-//! master with the most of them is killed in the middle.
+//! Three hundred minions change masters without a loss: every job of a burst is answered by all of
+//! them, once, although the master with the most of them is killed in the middle.
 //!
-//! The minions are a swarm (`saltern-swarm`): real sessions, keys and journals in one process. It counts by itself how often
-//! each job began on each minion. At last all masters die and start again at once.
+//! The minions are a swarm (`saltern-swarm`): real sessions, keys and journals in one process. It
+//! counts by itself how often each job began on each minion. At last all masters die and start
+//! again at once.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World};
@@ -16,24 +17,34 @@ use std::time::Duration;
 /// Minions: enough for storms, few enough for two cores that build at the same time.
 const MINIONS: usize = 300;
 
-/// Pings that may each bring an election although every heartbeat was answered in time. A busy machine does that once.
+/// Pings that may each bring an election although every heartbeat was answered in time. A busy
+/// machine does that once.
 const RESTLESS_MAX: usize = 3;
 
 /// Journalled jobs of the burst. Each runs for a while, so that some run while the master dies.
 const JOBS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -> anyhow::Result<()> {
+async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -> anyhow::Result<()>
+{
     let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
     let mut steps = Steps::begin();
     let mut swarm = attach(&mut world, &mut steps).await?;
     ping(&world, &mut steps).await?;
 
-    let figures = swarm.wait("all standby sessions", SETTLE, |figures| figures.standby == MINIONS).await?;
+    let figures =
+        swarm.wait("all standby sessions", SETTLE, |figures| figures.standby == MINIONS).await?;
     steps.end("every minion has a standby session");
     let attempts = figures.attempts;
-    let (name, orphans) = figures.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
-    let number = world.cluster.fleet.masters.iter().position(|master| master.name == *name).context("one of ours")?;
+    let (name, orphans) =
+        figures.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
+    let number = world
+        .cluster
+        .fleet
+        .masters
+        .iter()
+        .position(|master| master.name == *name)
+        .context("one of ours")?;
     let led = if world.leader(number).await? == number { ", which led," } else { "" };
     let survivors: Vec<usize> = (0..3).filter(|other| *other != number).collect();
     let mut client = world.cluster.client_of(&survivors);
@@ -49,23 +60,34 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         jids.push(jobs::submit(&mut client, &sleep).await?.jid);
     }
     let killed = killed.context("it was killed")?;
-    let moved =
-        |figures: &saltern_wire::testing::swarm::Figures| figures.ready == MINIONS && !figures.masters.contains_key(name);
+    let moved = |figures: &saltern_wire::testing::swarm::Figures| {
+        figures.ready == MINIONS && !figures.masters.contains_key(name)
+    };
     swarm.wait("every minion to work through a survivor", SETTLE, moved).await?;
-    steps.end("a master is killed in the middle of jobs, and every minion works through a survivor");
-    // The count covers all minions, and on a busy machine it is not only those of the dead master that dial again.
-    // More than one attempt for each minion would be a storm.
+    steps
+        .end("a master is killed in the middle of jobs, and every minion works through a survivor");
+    // The count covers all minions, and on a busy machine it is not only those of the dead master
+    // that dial again. More than one attempt for each minion would be a storm.
     let attempts = swarm.figures().await?.attempts - attempts;
-    ensure!(attempts <= MINIONS as u64, "{attempts} attempts after {orphans} minions lost their master");
-    let mut gaps: Vec<u64> =
-        swarm.events().into_iter().filter(|event| event.master.is_some()).map(|event| event.at_us).collect();
+    ensure!(
+        attempts <= MINIONS as u64,
+        "{attempts} attempts after {orphans} minions lost their master"
+    );
+    let mut gaps: Vec<u64> = swarm
+        .events()
+        .into_iter()
+        .filter(|event| event.master.is_some())
+        .map(|event| event.at_us)
+        .collect();
     gaps.retain(|at_us| *at_us >= killed);
     gaps.sort_unstable();
-    let gap_ms =
-        |part: usize| gaps.get(gaps.len().saturating_sub(1) * part / 100).map_or(0, |at_us| (at_us - killed) / 1000);
+    let gap_ms = |part: usize| {
+        gaps.get(gaps.len().saturating_sub(1) * part / 100)
+            .map_or(0, |at_us| (at_us - killed) / 1000)
+    };
     println!(
-        "{name}{led} killed with {orphans} minions: they work again after {} ms (half of them), {} ms (nine in ten) and {} ms, {attempts} \
-         attempts",
+        "{name}{led} killed with {orphans} minions: they work again after {} ms (half of them), \
+         {} ms (nine in ten) and {} ms, {attempts} attempts",
         gap_ms(50),
         gap_ms(90),
         gap_ms(100)
@@ -76,13 +98,21 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         for survivor in &survivors {
             views.push(jobs::wait(&mut world.cluster.client(*survivor), *jid, SETTLE).await?);
         }
-        ensure!(views.iter().all(is_whole), "{jid}: {:?}", views[0].missing.iter().take(3).collect::<Vec<_>>());
+        ensure!(
+            views.iter().all(is_whole),
+            "{jid}: {:?}",
+            views[0].missing.iter().take(3).collect::<Vec<_>>()
+        );
         ensure!(views[0].returns == views[1].returns, "{jid}: two masters hold different returns");
     }
     steps.end("every job is answered by all");
     let figures = swarm.figures().await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
-    ensure!(figures.jobs == (JOBS * MINIONS) as u64, "{} starts of {JOBS} jobs on {MINIONS} minions", figures.jobs);
+    ensure!(
+        figures.jobs == (JOBS * MINIONS) as u64,
+        "{} starts of {JOBS} jobs on {MINIONS} minions",
+        figures.jobs
+    );
     swarm.wait("every outcome to be committed", SETTLE, |figures| figures.waiting == 0).await?;
     world.start_master(number)?;
     world.cluster.wait_for_serving(number, SETTLE).await?;
@@ -95,10 +125,18 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
 }
 
 /// All masters die while a job runs on every minion, and start again at once.
-async fn restart_all(world: &mut World, swarm: &mut Swarm, steps: &mut Steps) -> anyhow::Result<()> {
+async fn restart_all(
+    world: &mut World,
+    swarm: &mut Swarm,
+    steps: &mut Steps,
+) -> anyhow::Result<()> {
     let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.5)]);
     let jid = jobs::submit(&mut world.cluster.client(0), &sleep).await?.jid;
-    swarm.wait("every minion to begin it", SETTLE, |figures| figures.jobs == ((JOBS + 1) * MINIONS) as u64).await?;
+    swarm
+        .wait("every minion to begin it", SETTLE, |figures| {
+            figures.jobs == ((JOBS + 1) * MINIONS) as u64
+        })
+        .await?;
     steps.end("a job runs on every minion");
     let lost = swarm.figures().await?.lost;
     for number in 0..3 {
@@ -108,7 +146,9 @@ async fn restart_all(world: &mut World, swarm: &mut Swarm, steps: &mut Steps) ->
         world.start_master(number)?;
     }
     let all = MINIONS as u64;
-    swarm.wait("every minion to have noticed", SETTLE, |figures| figures.lost >= lost + all).await?;
+    swarm
+        .wait("every minion to have noticed", SETTLE, |figures| figures.lost >= lost + all)
+        .await?;
     swarm.wait("every minion to be back", SETTLE, |figures| figures.ready == MINIONS).await?;
     steps.end("all masters are killed and started, and every minion is back");
     let view = jobs::wait(&mut world.cluster.client(0), jid, SETTLE).await?;
@@ -118,7 +158,9 @@ async fn restart_all(world: &mut World, swarm: &mut Swarm, steps: &mut Steps) ->
 }
 
 fn is_whole(view: &JobView) -> bool {
-    view.returns.len() == MINIONS && view.missing.is_empty() && view.returns.values().all(|returned| returned.success)
+    view.returns.len() == MINIONS
+        && view.missing.is_empty()
+        && view.returns.values().all(|returned| returned.success)
 }
 
 /// Starts the swarm and accepts its keys.
@@ -130,7 +172,11 @@ async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
         count: MINIONS,
         workers: None,
         dir: world.dir.path().join("swarm"),
-        masters: fleet.masters.iter().map(|master| format!("{}:{session}", master.address)).collect(),
+        masters: fleet
+            .masters
+            .iter()
+            .map(|master| format!("{}:{session}", master.address))
+            .collect(),
         ca_fingerprint: world.cluster.ca_fingerprint.clone(),
         extra: "standby_delay_ms_max: 1000\n".into(),
         per_second: MINIONS,
@@ -144,18 +190,22 @@ async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
     Ok(swarm)
 }
 
-/// Every minion answers a ping, and the group does not notice: no election comes of it while heartbeats are in time.
+/// Every minion answers a ping, and the group does not notice: no election comes of it while
+/// heartbeats are in time.
 async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
     for _ in 0..RESTLESS_MAX {
         let before = Group::look(world)?;
-        let view = jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE).await?;
+        let view =
+            jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE)
+                .await?;
         ensure!(is_whole(&view), "missing: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
         steps.end("every minion has answered a ping, and all of it is committed");
         let after = Group::look(world)?;
         let elections = after.term - before.term;
         let unanswered = after.unanswered - before.unanswered;
         println!(
-            "… meanwhile {elections} elections; {unanswered} heartbeats were not answered, the longest took {:.1} ms of {:.1} ms",
+            "… meanwhile {elections} elections; \
+             {unanswered} heartbeats were not answered, the longest took {:.1} ms of {:.1} ms",
             after.longest * 1e3,
             after.limit * 1e3
         );
@@ -163,7 +213,10 @@ async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-    anyhow::bail!("each of {RESTLESS_MAX} pings brought an election, although every heartbeat was answered in time")
+    anyhow::bail!(
+        "each of {RESTLESS_MAX} pings brought an election, \
+         although every heartbeat was answered in time"
+    )
 }
 
 /// How the masters' group fares.
@@ -179,7 +232,9 @@ struct Group {
 impl Group {
     /// As all three masters tell it: who led before may follow now.
     fn look(world: &World) -> anyhow::Result<Self> {
-        let told = |name: &str| (0..3).map(|master| world.figure(master, name)).collect::<anyhow::Result<Vec<f64>>>();
+        let told = |name: &str| {
+            (0..3).map(|master| world.figure(master, name)).collect::<anyhow::Result<Vec<f64>>>()
+        };
         let most = |name: &str| anyhow::Ok(told(name)?.into_iter().fold(0.0, f64::max));
         Ok(Self {
             term: most("saltern_raft_term")?,
@@ -190,8 +245,8 @@ impl Group {
     }
 }
 
-/// Says how long each step took. Their bounds are far away, so that a busy machine fails none of them; the figures
-/// show what has become slow.
+/// Says how long each step took. Their bounds are far away, so that a busy machine fails none of
+/// them; the figures show what has become slow.
 struct Steps {
     clock: SystemClock,
     began: Duration,
@@ -234,10 +289,14 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
 
     ensure!(swarm.order("stop 50%").await?.minions == FEW / 2);
     swarm
-        .wait("half of them to be away", SETTLE, |figures| figures.ready == FEW / 2 && figures.away == FEW / 2)
+        .wait("half of them to be away", SETTLE, |figures| {
+            figures.ready == FEW / 2 && figures.away == FEW / 2
+        })
         .await?;
     swarm.order("start").await?;
-    swarm.wait("them to be back", SETTLE, |figures| figures.ready == FEW && figures.away == 0).await?;
+    swarm
+        .wait("them to be back", SETTLE, |figures| figures.ready == FEW && figures.away == 0)
+        .await?;
     ensure!(swarm.figures().await?.lost == 0, "who was told to go was not lost");
 
     ensure!(swarm.order("cut 4").await?.minions == 4);
@@ -246,7 +305,9 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
 
     ensure!(swarm.order("freeze 3").await?.minions == 3);
     let mut client = world.cluster.client(0);
-    let marked = jobs::submit(&mut client, &jobs::for_all("test.echo", &[serde_json::json!("mark:frozen")])).await?;
+    let marked =
+        jobs::submit(&mut client, &jobs::for_all("test.echo", &[serde_json::json!("mark:frozen")]))
+            .await?;
     let mark = |done: saltern_wire::testing::swarm::Done| done.mark.map_or(0, |mark| mark.count);
     let ran = async {
         while mark(swarm.order("mark frozen").await?) < FEW as u64 - 3 {
@@ -266,7 +327,8 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     swarm.quit().await?;
     // The same directory, the same keys: no minion has to be accepted again.
     let mut swarm = Swarm::start(&wanted)?;
-    let figures = swarm.wait("every minion to work again", SETTLE, |figures| figures.ready == FEW).await?;
+    let figures =
+        swarm.wait("every minion to work again", SETTLE, |figures| figures.ready == FEW).await?;
     ensure!(figures.pending == 0);
     swarm.quit().await?;
     Ok(())

@@ -57,14 +57,18 @@ async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyh
     };
 
     let lie = Call::Facts(Map::from_iter([("id".into(), "db-1".into())]));
-    let reports = vec![report("open", 1.into()), report("private", restrict(2.into(), &by_id("db-1")))];
+    let reports =
+        vec![report("open", 1.into()), report("private", restrict(2.into(), &by_id("db-1")))];
     let stored = rogues.call(testbed.targets[0], vec![lie, Call::MineReport(reports)]).await?;
     assert_eq!(stored, [Ok(Answer::Done), Ok(Answer::Done)]);
 
     let mut counts = Vec::new();
-    for (target, function) in [(by_id("rogue-0"), "open"), (by_id("db-1"), "open"), (Target::glob("*"), "private")] {
-        let answers =
-            rogues.call(testbed.targets[0], vec![Call::MineGet { target, function: function.into() }]).await?;
+    for (target, function) in
+        [(by_id("rogue-0"), "open"), (by_id("db-1"), "open"), (Target::glob("*"), "private")]
+    {
+        let answers = rogues
+            .call(testbed.targets[0], vec![Call::MineGet { target, function: function.into() }])
+            .await?;
         let [Ok(Answer::Mine(entries))] = answers.as_slice() else { anyhow::bail!("{answers:?}") };
         counts.push(entries.len());
     }

@@ -1,4 +1,5 @@
-//! The shares of the CA's key: a listed master does not get the others', and a majority signs after masters or shares were lost.
+//! The shares of the CA's key: a listed master does not get the others', and a majority signs after
+//! masters or shares were lost.
 
 use anyhow::{Context, ensure};
 use saltern_consensus::mesh::Mesh;
@@ -8,7 +9,9 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::ring::{Keyring, SHARES_FILE};
 use saltern_jepsen::real::{SETTLE, World, said};
 use saltern_pubsub::disk::SystemDisk;
-use saltern_store::command::{Applied, Command, MasterCommand, Proposal, SecretCommand, SettingsCommand};
+use saltern_store::command::{
+    Applied, Command, MasterCommand, Proposal, SecretCommand, SettingsCommand,
+};
 use saltern_wire::api::AuditPage;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::{LogicalTime, MasterId};
@@ -24,25 +27,34 @@ pub async fn wait_for_key(world: &World, masters: &[usize]) -> anyhow::Result<()
     let ca = credentials(world, 0)?.ca;
     // A master erases its older share once the newer one is in force.
     let only = |shares: &Keyring| {
-        shares.newest().filter(|(newest, _)| (1..*newest).all(|old| shares.candidate(old).is_none()))
+        shares
+            .newest()
+            .filter(|(newest, _)| (1..*newest).all(|old| shares.candidate(old).is_none()))
     };
     let share = |number: &usize| {
         let held = credentials(world, *number).ok()?;
         Some((held.master, Share::from_bytes(&only(&held.shares)?.1).ok()?))
     };
-    let key = || Some(Share::combine(&masters.iter().map(share).collect::<Option<Vec<_>>>()?).public_key());
+    let key = || {
+        Some(Share::combine(&masters.iter().map(share).collect::<Option<Vec<_>>>()?).public_key())
+    };
     let whole = async {
         while key() != Some(ca) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(SETTLE, whole).await.with_context(|| format!("the masters {masters:?} cannot sign"))
+    tokio::time::timeout(SETTLE, whole)
+        .await
+        .with_context(|| format!("the masters {masters:?} cannot sign"))
 }
 
 /// Takes a master out, which needs a signature of the others.
 async fn remove(world: &mut World, number: usize) -> anyhow::Result<()> {
     world.cluster.wait_for_serving(0, SETTLE).await?;
-    let removed = world.saltern(&[0, 1], &["cluster", "remove", &world.cluster.fleet.masters[number].name, "--yes"])?;
+    let removed = world.saltern(
+        &[0, 1],
+        &["cluster", "remove", &world.cluster.fleet.masters[number].name, "--yes"],
+    )?;
     ensure!(removed.status.success(), "{}", said(&removed));
     Ok(())
 }
@@ -51,13 +63,20 @@ async fn remove(world: &mut World, number: usize) -> anyhow::Result<()> {
 async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Applied> {
     let mesh = Mesh::new(Arc::new(TlsMesh::of(hostile)?));
     mesh.learn(&hostile.master_list.peek()?);
-    let proposal =
-        Box::new(Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None });
+    let proposal = Box::new(Proposal {
+        request: None,
+        by: MasterId(1),
+        stamp: LogicalTime::ZERO,
+        command,
+        actor: None,
+    });
     let request = Request::Propose { proposal, bulk: false, deadline_ms: 10_000 };
     let taken = async {
         loop {
             for master in mesh.listed() {
-                if let Ok(Response::Proposed(Ok(proposed))) = mesh.ask(master, Channel::Work, &request, SETTLE).await {
+                if let Ok(Response::Proposed(Ok(proposed))) =
+                    mesh.ask(master, Channel::Work, &request, SETTLE).await
+                {
                     return proposed.applied;
                 }
             }
@@ -68,7 +87,8 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_number() -> anyhow::Result<()> {
+async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_number()
+-> anyhow::Result<()> {
     let mut world = World::up(3, 0).await?;
     let hostile = credentials(&world, 2)?;
     let share = SecretCommand::Share {
@@ -92,7 +112,8 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
     let set = SettingsCommand::Set { name: "job_ttl_ms".into(), value: 4321.into() };
     forward(&hostile, Command::Settings(set)).await??;
     let path = format!("/v1/audit?via={}", hostile.master);
-    let noted = |page: &AuditPage| page.entries.iter().any(|entry| entry.target == "job_ttl_ms = 4321");
+    let noted =
+        |page: &AuditPage| page.entries.iter().any(|entry| entry.target == "job_ttl_ms = 4321");
     world.cluster.wait(0, "the setting to be audited", &path, noted).await?;
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! A thief who uses the copied disk of a master while that master is still listed. After the removal, nothing that the thief knew or
-//! sent opens or signs anything, and the cluster works.
+//! A thief who uses the copied disk of a master while that master is still listed. After the
+//! removal, nothing that the thief knew or sent opens or signs anything, and the cluster works.
 
 use crate::security::ca_key_shares::wait_for_key;
 use crate::support::shell::Shell;
@@ -90,8 +90,8 @@ impl Insider {
         (joiner, identity)
     }
 
-    /// Returns at least one request of every kind. They ask `leader` to lead. The rejoin comes last, and succeeds if `as_master` is
-    /// the stolen master.
+    /// Returns at least one request of every kind. They ask `leader` to lead. The rejoin comes
+    /// last, and succeeds if `as_master` is the stolen master.
     fn attacks(&self, leader: MasterId, as_master: MasterId) -> Result<Vec<Request>> {
         let Credentials { master, identity, master_list, shares, name, .. } = &self.credentials;
         let (in_force, _) = shares.newest().context("the disk has a share")?;
@@ -99,8 +99,13 @@ impl Insider {
         let (sleeper, _) = self.machine("sleeper", 1);
         let (successor, successor_key) = self.machine(name, 2);
         let secret_check = check_of(&[1; 32], &SystemEntropy);
-        let drawn = DrawnSecret::new(1, secret_check.clone(), &master_list.peek()?, *master, identity);
-        let finish = Finish { number: 1, wanted: Signable::Certificate(*master), commitments: BTreeMap::new() };
+        let drawn =
+            DrawnSecret::new(1, secret_check.clone(), &master_list.peek()?, *master, identity);
+        let finish = Finish {
+            number: 1,
+            wanted: Signable::Certificate(*master),
+            commitments: BTreeMap::new(),
+        };
         let presence = PresenceUpdate {
             congestion_refusal: None,
             boot: 1,
@@ -112,7 +117,11 @@ impl Insider {
         };
 
         let mut requests = vec![
-            propose(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 9 })),
+            propose(Command::Master(MasterCommand::Token {
+                secret_hash,
+                ttl_ms: 3_600_000,
+                uses: 9,
+            })),
             propose(Command::Master(MasterCommand::Join {
                 secret_hash,
                 name: sleeper.name,
@@ -120,7 +129,11 @@ impl Insider {
             })),
             propose(Command::Secret(SecretCommand::Draw(drawn))),
             propose(Command::Secret(SecretCommand::Rotate { epoch: 1, secret_check })),
-            Request::Raft(RaftCall::SnapshotChunk { file: "state.secret".into(), offset: 0, data: vec![1; 32] }),
+            Request::Raft(RaftCall::SnapshotChunk {
+                file: "state.secret".into(),
+                offset: 0,
+                data: vec![1; 32],
+            }),
             Request::ReadIndex,
             Request::Probe,
             Request::Presence(presence),
@@ -142,7 +155,11 @@ impl Insider {
             requests.extend([Request::FormShare { number }, Request::DealPart { number }]);
         }
         requests.extend((1..=4).map(plant));
-        requests.push(Request::Rejoin(Box::new(RejoinRequest::new(as_master, successor, &successor_key))));
+        requests.push(Request::Rejoin(Box::new(RejoinRequest::new(
+            as_master,
+            successor,
+            &successor_key,
+        ))));
         Ok(requests)
     }
 }
@@ -152,7 +169,8 @@ fn load(world: &World, number: usize) -> Result<Credentials> {
 }
 
 fn propose(command: Command) -> Request {
-    let proposal = Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None };
+    let proposal =
+        Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None };
     Request::Propose { proposal: Box::new(proposal), bulk: false, deadline_ms: 10_000 }
 }
 
@@ -161,7 +179,8 @@ fn plant(epoch: u8) -> Request {
     Request::KeepSecret { epoch: epoch.into(), secret: Hidden([epoch; 32].into()) }
 }
 
-/// Names the kind of a request. There is no wildcard, so that a new kind brings its author to [`Insider::attacks`].
+/// Names the kind of a request. There is no wildcard, so that a new kind brings its author to
+/// [`Insider::attacks`].
 fn kind(request: &Request) -> &'static str {
     match request {
         Request::Raft(_) => "Raft",
@@ -186,9 +205,13 @@ fn kind(request: &Request) -> &'static str {
     }
 }
 
-/// Checks that `requests` has every kind. Serde lists the variants of an enum when it meets an unknown one.
+/// Checks that `requests` has every kind. Serde lists the variants of an enum when it meets an
+/// unknown one.
 fn ensure_every_kind(requests: &[Request]) -> Result<()> {
-    let error = serde_json::from_str::<Request>("\"?\"").err().context("there is no such kind")?.to_string();
+    let error = serde_json::from_str::<Request>("\"?\"")
+        .err()
+        .context("there is no such kind")?
+        .to_string();
     let known: BTreeSet<&str> = error.split('`').skip(3).step_by(2).collect();
     let sent: BTreeSet<&str> = requests.iter().map(kind).collect();
     ensure!(known == sent, "the thief does not send {:?}", known.symmetric_difference(&sent));
@@ -198,7 +221,12 @@ fn ensure_every_kind(requests: &[Request]) -> Result<()> {
 /// Waits until the first two masters hold the wanted state secret, and returns it.
 async fn settled_secret(world: &World) -> Result<[u8; 32]> {
     eventually(async || {
-        let view = world.cluster.client(0).get::<SecretsView>("/v1/cluster/secrets", "consistent=true").await?.value;
+        let view = world
+            .cluster
+            .client(0)
+            .get::<SecretsView>("/v1/cluster/secrets", "consistent=true")
+            .await?
+            .value;
         ensure!(view.epoch == view.wanted && view.missing.is_empty(), "{view:?}");
         Ok(*load(world, 0)?.state_secret)
     })
@@ -236,7 +264,10 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
         thief.tell_all(request).await;
     }
     if role == LastRole::Leader {
-        shell.until(&format!("{saltern} cluster transfer-leader {} --yes", fleet.masters[STOLEN].name))?;
+        shell.until(&format!(
+            "{saltern} cluster transfer-leader {} --yes",
+            fleet.masters[STOLEN].name
+        ))?;
     }
 
     shell.until(&format!("{saltern} cluster remove {} --yes", fleet.masters[STOLEN].name))?;
@@ -250,24 +281,35 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
             answers.extend(thief.mesh.ask(master, Channel::Work, request, ASK_WITHIN).await);
         }
         answers.retain(|answer| {
-            !matches!(answer, Response::Expelled(_) | Response::Failed(_) | Response::Rejoined(Err(_)))
+            !matches!(
+                answer,
+                Response::Expelled(_) | Response::Failed(_) | Response::Rejoined(Err(_))
+            )
         });
-        gains.extend(answers.iter().map(|answer| format!("{} was answered with {answer:?}", kind(request))));
+        gains.extend(
+            answers.iter().map(|answer| format!("{} was answered with {answer:?}", kind(request))),
+        );
     }
 
-    // Neither this state secret nor the next one is among those that the thief has, or that are on the removed master's disk.
+    // Neither this state secret nor the next one is among those that the thief has, or that are on
+    // the removed master's disk.
     shell.until(&format!("{saltern} cluster rotate-secrets --yes"))?;
     let removed = load(&world, STOLEN)?;
-    for (when, secret) in [("removal", after_removal), ("next rotation", settled_secret(&world).await?)] {
-        if thief.secrets.contains(&secret) || removed.ring.opening(&check_of(&secret, &SystemEntropy)).is_some() {
+    for (when, secret) in
+        [("removal", after_removal), ("next rotation", settled_secret(&world).await?)]
+    {
+        if thief.secrets.contains(&secret)
+            || removed.ring.opening(&check_of(&secret, &SystemEntropy)).is_some()
+        {
             gains.push(format!("it knows the state secret after the {when}"));
         }
     }
 
     // Its share signs nothing, alone or with a later theft of another disk.
     wait_for_key(&world, &[0, 1]).await?;
-    let share_of =
-        |held: &Credentials| anyhow::Ok((held.master, Share::from_bytes(&held.shares.newest().context("a share")?.1)?));
+    let share_of = |held: &Credentials| {
+        anyhow::Ok((held.master, Share::from_bytes(&held.shares.newest().context("a share")?.1)?))
+    };
     let stolen = share_of(&thief.credentials)?;
     for shares in [vec![stolen.clone()], vec![stolen, share_of(&load(&world, 0)?)?]] {
         if Share::combine(&shares).public_key() == thief.credentials.ca {
@@ -335,14 +377,18 @@ async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
     }
     world.cluster.wait_for_serving(0, SETTLE).await?;
 
-    eventually(async || Ok(world.cluster.client(0).post::<_, Value>("/v1/cluster/rotate-secrets", &()).await?)).await?;
+    eventually(async || {
+        Ok(world.cluster.client(0).post::<_, Value>("/v1/cluster/rotate-secrets", &()).await?)
+    })
+    .await?;
 
     settled_secret(&world).await?;
     world.cluster.join_token(1).await?;
     Ok(())
 }
 
-/// Stands in the place of a stolen master: it looks healthy, commits to the right polynomial, and deals wrong parts.
+/// Stands in the place of a stolen master: it looks healthy, commits to the right polynomial, and
+/// deals wrong parts.
 struct WrongDealer(Insider);
 
 #[async_trait::async_trait]
@@ -351,14 +397,26 @@ impl MeshService for WrongDealer {
         let Insider { credentials, mesh, .. } = &self.0;
         let refusal = || Response::Failed("no".into());
         if request == Request::Probe {
-            return mesh.ask(MasterId(2), Channel::Control, &request, ASK_WITHIN).await.unwrap_or_else(|_| refusal());
+            return mesh
+                .ask(MasterId(2), Channel::Control, &request, ASK_WITHIN)
+                .await
+                .unwrap_or_else(|_| refusal());
         }
         if let Request::CommitToSharing { from, sharing } = &request
-            && let Some(share) = credentials.shares.candidate(*from).and_then(|bytes| Share::from_bytes(&bytes).ok())
+            && let Some(share) =
+                credentials.shares.candidate(*from).and_then(|bytes| Share::from_bytes(&bytes).ok())
         {
-            return Response::DealerCommitment(DealerCommitment::new(&share, credentials.master, sharing));
+            return Response::DealerCommitment(DealerCommitment::new(
+                &share,
+                credentials.master,
+                sharing,
+            ));
         }
-        if matches!(request, Request::DealPart { .. }) { Response::Part(Hidden([7; 32].into())) } else { refusal() }
+        if matches!(request, Request::DealPart { .. }) {
+            Response::Part(Hidden([7; 32].into()))
+        } else {
+            refusal()
+        }
     }
 
     fn admits(&self, _: MasterId) -> bool {
@@ -391,7 +449,15 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     let transport = TlsMesh::of(&thief.credentials)?;
     let address = thief.credentials.endpoints.mesh.clone();
     let stop = CancellationToken::new();
-    serve(&transport, &address, Arc::new(WrongDealer(thief)), None, &TaskTracker::new(), stop.clone()).await?;
+    serve(
+        &transport,
+        &address,
+        Arc::new(WrongDealer(thief)),
+        None,
+        &TaskTracker::new(),
+        stop.clone(),
+    )
+    .await?;
     let _stop = stop.drop_guard();
 
     // The thief has the lowest id, so it is the first choice as a dealer once all masters hear it.
@@ -400,8 +466,12 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     let saltern = format!("saltern --server unix://{}", masters[1].socket().display());
     for number in 1..5 {
         eventually(async || {
-            let status = world.cluster.client(number).get::<Value>("/v1/cluster/status", "").await?.value;
-            ensure!(status["members"][0]["reachable"] == true && !status["leader"].is_null(), "{status}");
+            let status =
+                world.cluster.client(number).get::<Value>("/v1/cluster/status", "").await?.value;
+            ensure!(
+                status["members"][0]["reachable"] == true && !status["leader"].is_null(),
+                "{status}"
+            );
             Ok(())
         })
         .await?;
@@ -410,7 +480,10 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     shell.run(&format!("timeout 120 {saltern} cluster remove {} --yes", masters[4].name))?;
 
     eventually(async || {
-        ensure!(load(&world, 1)?.shares.candidate(before).is_none(), "the sharing {before} is still in force");
+        ensure!(
+            load(&world, 1)?.shares.candidate(before).is_none(),
+            "the sharing {before} is still in force"
+        );
         Ok(())
     })
     .await?;
@@ -418,7 +491,15 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     let thief = &masters[0].name;
     let finding = format!("ERROR certificates of {thief}: it dealt a wrong part of the CA's key");
     shell.says(&format!("{saltern} doctor --no-local"), 1, &[&finding])?;
-    shell.says(&format!("{saltern} cluster rotate-secrets --show"), 0, &[&format!("{thief} dealt a wrong part")])?;
-    shell.says(&format!("{saltern} audit --action ca.wrong-part -o json"), 0, &["dealt by master 1"])?;
+    shell.says(
+        &format!("{saltern} cluster rotate-secrets --show"),
+        0,
+        &[&format!("{thief} dealt a wrong part")],
+    )?;
+    shell.says(
+        &format!("{saltern} audit --action ca.wrong-part -o json"),
+        0,
+        &["dealt by master 1"],
+    )?;
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! A client with only public knowledge of a cluster gets nothing at port 4511 and changes nothing there.
+//! A client with only public knowledge of a cluster gets nothing at port 4511 and changes nothing
+//! there.
 
 use anyhow::Context;
 use saltern_client::tls::{Trust, client};
@@ -19,24 +20,35 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 /// What stands before the 32 bytes of an ed25519 key in a certificate (RFC 8410).
-const ED25519_KEY: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+const ED25519_KEY: [u8; 12] =
+    [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
 /// A client with network access and no credentials.
 struct Stranger(TlsConnector);
 
 impl Stranger {
-    /// The key in the certificate of the master at `address`, and what it answers to `body` at the path for joining.
+    /// The key in the certificate of the master at `address`, and what it answers to `body` at the
+    /// path for joining.
     async fn join(&self, address: SocketAddr, body: &Value) -> anyhow::Result<(PublicKey, String)> {
         let stream = TcpStream::connect(address).await?;
         let mut stream = self.0.connect(ServerName::IpAddress(address.ip().into()), stream).await?;
         let certificates = stream.get_ref().1.peer_certificates().context("a certificate")?;
         let certificate: &[u8] = certificates.first().context("one at least")?;
-        let at = certificate.windows(12).position(|bytes| bytes == ED25519_KEY).context("an ed25519 key")?;
+        let at = certificate
+            .windows(12)
+            .position(|bytes| bytes == ED25519_KEY)
+            .context("an ed25519 key")?;
         let key = PublicKey(certificate[at + 12..at + 44].try_into()?);
         let body = body.to_string();
-        let head = "POST /v1/cluster/join HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Type: application/json";
-        let request =
-            format!("{head}\r\nsaltern-request: {}\r\nContent-Length: {}\r\n\r\n{body}", "07".repeat(16), body.len());
+        let head = "POST /v1/cluster/join HTTP/1.1\r\n\
+                    Host: x\r\n\
+                    Connection: close\r\n\
+                    Content-Type: application/json";
+        let request = format!(
+            "{head}\r\nsaltern-request: {}\r\nContent-Length: {}\r\n\r\n{body}",
+            "07".repeat(16),
+            body.len()
+        );
         stream.write_all(request.as_bytes()).await?;
         let mut answer = Vec::new();
         // A peer that ends TCP without ending TLS has said what it had to say.
@@ -45,12 +57,17 @@ impl Stranger {
     }
 }
 
-/// What a stranger may send to become the master `name`, whose public key is `key`, at addresses of its own.
+/// What a stranger may send to become the master `name`, whose public key is `key`, at addresses of
+/// its own.
 fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
     let own = Identity::from_seed([9; 32]);
     let address = |port| Address::new("127.9.9.9", port);
-    let endpoints =
-        Endpoints { fanout: address(4505), session: address(4506), mesh: address(4510), api: address(4511) };
+    let endpoints = Endpoints {
+        fanout: address(4505),
+        session: address(4506),
+        mesh: address(4510),
+        api: address(4511),
+    };
     let name = name.to_owned();
     let region = "default".to_owned();
     let zone = "default".to_owned();
@@ -60,19 +77,31 @@ fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
     let mut unsigned = serde_json::to_value(&joiner)?;
     unsigned["secret"] = json!(guess);
     let signed_by_another = JoinRequest::new(guess.clone(), joiner.clone(), &own);
-    let with_its_own_key = JoinRequest::new(guess, Joiner { public_key: own.public_key(), ..joiner }, &own);
-    Ok(vec![unsigned, serde_json::to_value(signed_by_another)?, serde_json::to_value(with_its_own_key)?])
+    let with_its_own_key =
+        JoinRequest::new(guess, Joiner { public_key: own.public_key(), ..joiner }, &own);
+    Ok(vec![
+        unsigned,
+        serde_json::to_value(signed_by_another)?,
+        serde_json::to_value(with_its_own_key)?,
+    ])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_and_noted() -> anyhow::Result<()> {
+async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_and_noted()
+-> anyhow::Result<()> {
     let mut world = World::up(3, 1).await?;
     let ca = world.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
     let port = world.cluster.fleet.ports().api;
-    let masters: Vec<(String, SocketAddr)> =
-        world.cluster.fleet.masters.iter().map(|master| (master.name.clone(), (master.address, port).into())).collect();
-    let before = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let masters: Vec<(String, SocketAddr)> = world
+        .cluster
+        .fleet
+        .masters
+        .iter()
+        .map(|master| (master.name.clone(), (master.address, port).into()))
+        .collect();
+    let before =
+        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
 
     for (name, address) in &masters {
         let (key, _) = stranger.join(*address, &json!({})).await?;
@@ -88,20 +117,32 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
     let mut client = world.cluster.client(0);
     let after = world.cluster.wait_for_serving(0, SETTLE).await?;
     let places = |status: &ClusterStatus| -> Vec<_> {
-        status.members.iter().map(|member| (member.name.clone(), member.endpoints.clone())).collect()
+        status
+            .members
+            .iter()
+            .map(|member| (member.name.clone(), member.endpoints.clone()))
+            .collect()
     };
-    assert_eq!((places(&after), after.master_list, after.quorum), (places(&before), before.master_list, true));
-    let pinged = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20)).await?;
+    assert_eq!(
+        (places(&after), after.master_list, after.quorum),
+        (places(&before), before.master_list, true)
+    );
+    let pinged =
+        jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20)).await?;
     assert_eq!(pinged.returns.len(), 1);
 
-    let noted = client.get::<AuditPage>("/v1/audit", "action=cluster.join&refused=true&limit=1000").await?.value;
+    let noted = client
+        .get::<AuditPage>("/v1/audit", "action=cluster.join&refused=true&limit=1000")
+        .await?
+        .value;
     let strange = noted.entries.iter().filter(|entry| entry.actor.starts_with("127.")).count();
     assert!(strange > 0, "it was not recorded: {noted:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -> anyhow::Result<()> {
+async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -> anyhow::Result<()>
+{
     let world = World::up(1, 0).await?;
     let ca = world.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
@@ -113,9 +154,19 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
         assert!(answer.starts_with("HTTP/1.1 4"), "{answer}");
     }
     let log = std::fs::read_to_string(master.dir.join("log"))?;
-    let noted = world.cluster.client(0).get::<Value>("/v1/audit", "action=cluster.join").await?.value.to_string();
+    let noted = world
+        .cluster
+        .client(0)
+        .get::<Value>("/v1/audit", "action=cluster.join")
+        .await?
+        .value
+        .to_string();
     for written in [log, noted] {
-        assert!(written.contains(&name[..20]) && !written.contains(&name[..2000]), "{} bytes", written.len());
+        assert!(
+            written.contains(&name[..20]) && !written.contains(&name[..2000]),
+            "{} bytes",
+            written.len()
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Keys are one truth: decided anywhere, effective everywhere, and still so on a master that was away.
+//! Keys are one truth: decided anywhere, effective everywhere, and still so on a master that was
+//! away.
 
 use saltern_jepsen::real::{Wish, World, said};
 use saltern_lab::fleet::jobs;
@@ -12,7 +13,12 @@ fn of(minion: &str) -> KeyDecision {
 }
 
 /// Waits until master `asked` holds `minion` in `state` (`None`: not at all).
-async fn wait_for_key(world: &mut World, asked: usize, minion: &str, state: Option<KeyState>) -> anyhow::Result<()> {
+async fn wait_for_key(
+    world: &mut World,
+    asked: usize,
+    minion: &str,
+    state: Option<KeyState>,
+) -> anyhow::Result<()> {
     let what = format!("{minion} to be {state:?} at master {}", asked + 1);
     let id = MinionId::new(minion)?;
     let met = move |keys: &Vec<KeyView>| {
@@ -23,16 +29,26 @@ async fn wait_for_key(world: &mut World, asked: usize, minion: &str, state: Opti
     Ok(())
 }
 
-/// Waits until master `asked` does not trust `minion` any more. One that was attaching when its key was deleted may have shown it once
-/// more since: then it waits, like every minion that enrols.
+/// Waits until master `asked` does not trust `minion` any more. One that was attaching when its key
+/// was deleted may have shown it once more since: then it waits, like every minion that enrols.
 async fn wait_until_forgotten(world: &mut World, asked: usize, minion: &str) -> anyhow::Result<()> {
     let id = MinionId::new(minion)?;
-    let met = move |keys: &Vec<KeyView>| keys.iter().all(|key| key.minion != id || key.state == KeyState::Pending);
-    world.cluster.wait(asked, &format!("{minion} to be forgotten at master {}", asked + 1), "/v1/keys", met).await?;
+    let met = move |keys: &Vec<KeyView>| {
+        keys.iter().all(|key| key.minion != id || key.state == KeyState::Pending)
+    };
+    world
+        .cluster
+        .wait(asked, &format!("{minion} to be forgotten at master {}", asked + 1), "/v1/keys", met)
+        .await?;
     Ok(())
 }
 
-async fn decide(world: &World, asked: usize, decision: &str, minion: &str) -> anyhow::Result<KeyChanges> {
+async fn decide(
+    world: &World,
+    asked: usize,
+    decision: &str,
+    minion: &str,
+) -> anyhow::Result<KeyChanges> {
     let path = format!("/v1/keys/{decision}");
     Ok(world.cluster.client(asked).post::<_, KeyChanges>(&path, &of(minion)).await?.value)
 }
@@ -44,7 +60,8 @@ async fn ping(world: &World, asked: usize, target: &str) -> anyhow::Result<Vec<S
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_the_third() -> anyhow::Result<()> {
+async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_the_third()
+-> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
     let pin = world.cluster.ca_fingerprint.clone();
     for number in 0..2 {
@@ -54,7 +71,8 @@ async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_
     for minion in ["minion-1", "minion-2"] {
         wait_for_key(&mut world, 1, minion, Some(KeyState::Pending)).await?;
     }
-    let refused = ping(&world, 0, "minion-1").await.expect_err("a pending minion is no target").to_string();
+    let refused =
+        ping(&world, 0, "minion-1").await.expect_err("a pending minion is no target").to_string();
     assert!(refused.contains("No minions matched the target"), "{refused}");
     assert_eq!(decide(&world, 1, "accept", "minion-1").await?.changed.len(), 1);
     wait_for_key(&mut world, 2, "minion-1", Some(KeyState::Accepted)).await?;
@@ -64,7 +82,8 @@ async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_down() -> anyhow::Result<()> {
+async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_down()
+-> anyhow::Result<()> {
     let mut world = World::calm(3, 4).await?;
     let leader = world.leader(0).await?;
     let away = (leader + 1) % 3;
@@ -80,14 +99,23 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
     for asked in [leader, here] {
         let others = |list: &MinionList| list.minions.len() == 2;
         world.cluster.wait(asked, "two accepted minions", "/v1/minions", others).await?;
-        assert_eq!(ping(&world, asked, "*").await?, ["minion-3", "minion-4"], "at master {}", asked + 1);
+        assert_eq!(
+            ping(&world, asked, "*").await?,
+            ["minion-3", "minion-4"],
+            "at master {}",
+            asked + 1
+        );
     }
 
     world.start_master(away)?;
     world.cluster.wait_for_voters(3).await?;
     wait_until_forgotten(&mut world, away, "minion-2").await?;
     wait_for_key(&mut world, away, "minion-1", Some(KeyState::Rejected)).await?;
-    assert_eq!(ping(&world, away, "*").await?, ["minion-3", "minion-4"], "on the master that was away");
+    assert_eq!(
+        ping(&world, away, "*").await?,
+        ["minion-3", "minion-4"],
+        "on the master that was away"
+    );
 
     // A deleted minion that comes back enrols again and waits; a rejected one is still refused.
     world.cluster.fleet.start_minion(1)?;
@@ -96,7 +124,8 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
     world.cluster.fleet.start_minion(0)?;
     let log = world.cluster.fleet.minions[0].dir.join("log");
     let told = async {
-        while !std::fs::read_to_string(&log).unwrap_or_default().to_lowercase().contains("rejected") {
+        while !std::fs::read_to_string(&log).unwrap_or_default().to_lowercase().contains("rejected")
+        {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -154,8 +183,9 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
     Ok(())
 }
 
-/// The refusal of a decision is an answer as well: it stands in the log under its request id. Otherwise a retry at a master
-/// that has not heard of the first attempt yet could call it refused, and the first attempt could happen after that.
+/// The refusal of a decision is an answer as well: it stands in the log under its request id.
+/// Otherwise a retry at a master that has not heard of the first attempt yet could call it refused,
+/// and the first attempt could happen after that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;

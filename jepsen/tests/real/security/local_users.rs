@@ -1,4 +1,5 @@
-//! What other users of a master's machine get: not root's rights by a link, not a join token, not every connection slot of the socket.
+//! What other users of a master's machine get: not root's rights by a link, not a join token, not
+//! every connection slot of the socket.
 
 use crate::support::backup_steps::{master_command, save};
 use anyhow::{Context, ensure};
@@ -50,9 +51,15 @@ fn as_root(world: &World, data: &Path, words: &[&str]) -> anyhow::Result<Output>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow::Result<()> {
     let Some(world) = open_world().await? else { return Ok(()) };
-    let libraries = said(&Command::new("ldd").arg(&world.cluster.fleet.binaries().master).output()?);
-    for library in libraries.split_whitespace().filter(|word| word.starts_with('/')).map(Path::new) {
-        if library.ancestors().skip(1).any(|dir| dir.metadata().is_ok_and(|held| held.mode() & 1 == 0)) {
+    let libraries =
+        said(&Command::new("ldd").arg(&world.cluster.fleet.binaries().master).output()?);
+    for library in libraries.split_whitespace().filter(|word| word.starts_with('/')).map(Path::new)
+    {
+        if library
+            .ancestors()
+            .skip(1)
+            .any(|dir| dir.metadata().is_ok_and(|held| held.mode() & 1 == 0))
+        {
             publish(&world, library)?;
         }
     }
@@ -65,7 +72,8 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
     let safe = dir("private", 0, 0o700)?;
     let victim = dir("victim", 0, 0o755)?;
     let home = dir("home", USER, 0o700)?;
-    let [archive, new_key] = ["archive", "root.key"].map(|name| safe.join(name).display().to_string());
+    let [archive, new_key] =
+        ["archive", "root.key"].map(|name| safe.join(name).display().to_string());
     save(&world, &[0], Path::new(&archive))?;
     let held = world.cluster.fleet.root_key();
     let init = ["init", "--root-key", &new_key, &held[2], &held[3]];
@@ -86,7 +94,8 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
         let done = as_root(&world, &home.join(name), words)?;
         ensure!(done.status.success(), "{words:?}: {}", said(&done));
     }
-    let foreign = Command::new("find").arg(&home).args(["-not", "-uid", &USER.to_string()]).output()?;
+    let foreign =
+        Command::new("find").arg(&home).args(["-not", "-uid", &USER.to_string()]).output()?;
     ensure!(foreign.status.success() && foreign.stdout.is_empty(), "{}", said(&foreign));
     ensure!(std::fs::metadata(&new_key)?.uid() == 0, "the root key is not the master's");
 
@@ -106,7 +115,9 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
     let Some(world) = open_world().await? else { return Ok(()) };
     let cli = publish(&world, &world.cluster.fleet.binaries().cli)?;
     let socket = world.cluster.fleet.masters[0].socket();
-    let ask = |user| Command::new(&cli).args(["key", "list"]).env("SALTERN_SERVER", &socket).uid(user).output();
+    let ask = |user| {
+        Command::new(&cli).args(["key", "list"]).env("SALTERN_SERVER", &socket).uid(user).output()
+    };
     // Repeated, because a master closes idle connections and this machine may be slow.
     let hog = async {
         loop {
@@ -120,8 +131,13 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
             }
         }
     };
-    let other = tokio::time::timeout(SETTLE, hog).await.context("each process has a share of its own")??;
-    ensure!(other.contains(&format!("user {USER} may not")), "the master did not hear the other user: {other}");
+    let other = tokio::time::timeout(SETTLE, hog)
+        .await
+        .context("each process has a share of its own")??;
+    ensure!(
+        other.contains(&format!("user {USER} may not")),
+        "the master did not hear the other user: {other}"
+    );
     Ok(())
 }
 
@@ -130,9 +146,13 @@ async fn a_join_token_on_the_command_line_is_refused() -> anyhow::Result<()> {
     let world = World::up(1, 0).await?;
     let token = world.cluster.join_token(1).await?;
     let data = world.dir.path().join("joiner");
-    let refused = master_command(&world, 0, &["join", &token, "--data-dir", &data.display().to_string()])?;
+    let refused =
+        master_command(&world, 0, &["join", &token, "--data-dir", &data.display().to_string()])?;
     let told = said(&refused);
-    ensure!(refused.status.code() == Some(64) && told.contains("sees a token on the command line"), "{told}");
+    ensure!(
+        refused.status.code() == Some(64) && told.contains("sees a token on the command line"),
+        "{told}"
+    );
     ensure!(!told.contains(&token) && !data.exists(), "{told}");
     Ok(())
 }

@@ -1,10 +1,11 @@
-//! Three hundred minions and five bad neighbours: one that stands still, one that reads nothing, one that floods returns,
-//! one that opens a thousand connections and one that sends rubbish. The fleet's jobs are answered as before, masters do
-//! not grow, and each of the five is named in an event and counted in a metric. What the one that stood still was offered meanwhile
-//! is over when it goes on: it does not run it.
+//! Three hundred minions and five bad neighbours: one that stands still, one that reads nothing,
+//! one that floods returns, one that opens a thousand connections and one that sends rubbish. The
+//! fleet's jobs are answered as before, masters do not grow, and each of the five is named in an
+//! event and counted in a metric. What the one that stood still was offered meanwhile is over when
+//! it goes on: it does not run it.
 //!
-//! Quiet rounds and rounds under attack take turns, and the medians of both are compared: what else runs on this machine meets
-//! both alike.
+//! Quiet rounds and rounds under attack take turns, and the medians of both are compared: what else
+//! runs on this machine meets both alike.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::attack::fleet::memory;
@@ -37,7 +38,8 @@ use tokio::task::JoinSet;
 /// Minions that behave.
 const MINIONS: usize = 300;
 
-/// Rounds of each kind: as many as it takes until the medians of both say what is to hold, between these two.
+/// Rounds of each kind: as many as it takes until the medians of both say what is to hold, between
+/// these two.
 const ROUNDS_MIN: usize = 3;
 
 /// So many rounds of each kind are enough to tell load that comes and goes from offenders.
@@ -52,10 +54,12 @@ const JOBS: usize = 40;
 /// One of so many jobs is for the whole fleet.
 const WIDE_EVERY: usize = 10;
 
-/// Below this, what is measured is the machine: masters, fleet and offenders share two cores with whatever else runs.
+/// Below this, what is measured is the machine: masters, fleet and offenders share two cores with
+/// whatever else runs.
 const NOISE: Duration = Duration::from_millis(60);
 
-/// How often an offender with a session says something while it waits for its turn: a quarter of what a master bears.
+/// How often an offender with a session says something while it waits for its turn: a quarter of
+/// what a master bears.
 const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(5);
 
 /// Pause before a job that was refused is asked for again.
@@ -86,7 +90,8 @@ impl Testbed {
         let _ = self.attack.clone().wait_for(|attack| *attack).await;
     }
 
-    /// The same for one with a session, which says something now and then: masters end those that are silent.
+    /// The same for one with a session, which says something now and then: masters end those that
+    /// are silent.
     async fn turn_of(&self, sender: &mut SessionSender) {
         while tokio::time::timeout(SIGN_OF_LIFE_EVERY, self.turn()).await.is_err() {
             // One that is cut off hears of it when its turn comes.
@@ -105,7 +110,11 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
     let credentials = MinionCredentials {
         identity: Identity::from_seed(*blake3::hash(name.as_bytes()).as_bytes()),
         minion: MinionId::new(name)?,
-        expectation: Expectation { ca: world.cluster.ca_fingerprint.parse()?, cluster: None, generation_min: 0 },
+        expectation: Expectation {
+            ca: world.cluster.ca_fingerprint.parse()?,
+            cluster: None,
+            generation_min: 0,
+        },
     };
     let address = Address::new(fleet.masters[0].address.to_string(), fleet.ports().session);
     let link = ZmqTransport::new(ConnectionLimits::default())?.dial(&address).await?;
@@ -139,10 +148,13 @@ async fn flood(testbed: Arc<Testbed>, session: Session) {
         for sequence in 1..u64::MAX {
             testbed.turn_of(&mut sender).await;
             let jids = (0..500).map(|number| {
-                let time = LogicalTime::from_unix_micros(1_795_392_390_000_000 + (sequence * 500 + number) * 100);
+                let time = LogicalTime::from_unix_micros(
+                    1_795_392_390_000_000 + (sequence * 500 + number) * 100,
+                );
                 JobId::mint(time, 7)
             });
-            let parts = jids.filter_map(|jid| ReturnPart::split(jid, &outcome).ok()).flatten().collect();
+            let parts =
+                jids.filter_map(|jid| ReturnPart::split(jid, &outcome).ok()).flatten().collect();
             let call = ToMaster::Call { sequence, deadline_ms: 10_000, call: Call::Return(parts) };
             if sender.send(&call).await.is_err() {
                 return;
@@ -182,7 +194,8 @@ async fn hog(testbed: Arc<Testbed>) {
             testbed.connections.fetch_add(1, Relaxed);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        // Until the master has cut the last of them: a peer that hangs up by itself is not reported.
+        // Until the master has cut the last of them: a peer that hangs up by itself is not
+        // reported.
         if let Some(last) = held.last_mut() {
             let _ = tokio::time::timeout(SETTLE, last.read_to_end(&mut Vec::new())).await;
         }
@@ -203,13 +216,19 @@ async fn rubbish(testbed: Arc<Testbed>) {
 }
 
 /// How long a job takes until every minion's answer is committed.
-async fn time(world: &World, master: usize, job: &Submit, minions: usize) -> anyhow::Result<Duration> {
+async fn time(
+    world: &World,
+    master: usize,
+    job: &Submit,
+    minions: usize,
+) -> anyhow::Result<Duration> {
     let clock = SystemClock::new();
     let mut client = world.cluster.client(master);
     let mut returned = 0;
     let mut jid = None;
     let follow = async {
-        // A leader that gets no processor loses its lease, and says so: as an operator does, this asks again, and the time runs on.
+        // A leader that gets no processor loses its lease, and says so: as an operator does, this
+        // asks again, and the time runs on.
         let jid = loop {
             match jobs::submit(&mut client, job).await {
                 Ok(submitted) => break *jid.insert(submitted.jid),
@@ -225,7 +244,9 @@ async fn time(world: &World, master: usize, job: &Submit, minions: usize) -> any
             }
         }
     };
-    tokio::time::timeout(SETTLE, follow).await.with_context(|| format!("waited for {}", job.target.expression))??;
+    tokio::time::timeout(SETTLE, follow)
+        .await
+        .with_context(|| format!("waited for {}", job.target.expression))??;
     let took = clock.monotonic();
     ensure!(returned == minions, "{jid:?}: {returned} of {minions} returned");
     Ok(took)
@@ -239,7 +260,8 @@ async fn round(world: &World, number: usize) -> anyhow::Result<[Duration; 2]> {
         let neighbour = format!("web-{}", (number * JOBS + at) % MINIONS + 1);
         let expression = if wide { "web-*" } else { neighbour.as_str() };
         let job = jobs::job(TargetKind::Glob, expression, "test.ping", &[]);
-        took[usize::from(wide)].push(time(world, at % 3, &job, if wide { MINIONS } else { 1 }).await?);
+        took[usize::from(wide)]
+            .push(time(world, at % 3, &job, if wide { MINIONS } else { 1 }).await?);
     }
     took.iter_mut().for_each(|took| took.sort());
     Ok(took.map(|took| took[(took.len() * 99 / 100).min(took.len() - 1)]))
@@ -250,8 +272,9 @@ fn median(mut rounds: Vec<Duration>) -> Duration {
     rounds[rounds.len() / 2]
 }
 
-/// Whether jobs beside offenders are answered as they usually are. One that takes ten times as long waits for the offenders; what is
-/// less may be the machine, which offenders, fleet and masters share.
+/// Whether jobs beside offenders are answered as they usually are. One that takes ten times as long
+/// waits for the offenders; what is less may be the machine, which offenders, fleet and masters
+/// share.
 fn is_fair(quiet: &[Duration], busy: &[Duration]) -> bool {
     median(busy.to_vec()) <= median(quiet.to_vec()).max(NOISE) * 10
 }
@@ -279,7 +302,8 @@ fn watch_events(world: &World, master: usize, file: &std::path::Path) -> anyhow:
 
 /// Everything that a master measures.
 fn metrics(world: &World, master: usize) -> anyhow::Result<String> {
-    let mut stream = std::os::unix::net::UnixStream::connect(world.cluster.fleet.masters[master].socket())?;
+    let mut stream =
+        std::os::unix::net::UnixStream::connect(world.cluster.fleet.masters[master].socket())?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")?;
     let mut text = String::new();
@@ -292,14 +316,20 @@ fn notices(world: &World, master: usize) -> std::path::PathBuf {
     world.dir.path().join(format!("notices-{}", master + 1))
 }
 
-/// Whether this master has named `who` in an event and counted it in a metric, both with one of `labels`.
+/// Whether this master has named `who` in an event and counted it in a metric, both with one of
+/// `labels`.
 fn names(world: &World, master: usize, who: &str, labels: &[&str]) -> anyhow::Result<bool> {
-    let told = std::fs::read_to_string(notices(world, master))?
-        .lines()
-        .any(|line| line.contains(&format!("\"who\":\"{who}\"")) && labels.iter().any(|label| line.contains(label)));
+    let told = std::fs::read_to_string(notices(world, master))?.lines().any(|line| {
+        line.contains(&format!("\"who\":\"{who}\""))
+            && labels.iter().any(|label| line.contains(label))
+    });
     let counted = metrics(world, master)?.lines().any(|line| {
         let labelled = labels.iter().any(|label| line.contains(&format!("=\"{label}\"")));
-        labelled && line.rsplit(' ').next().is_some_and(|value| value.parse::<f64>().is_ok_and(|value| value > 0.0))
+        labelled
+            && line
+                .rsplit(' ')
+                .next()
+                .is_some_and(|value| value.parse::<f64>().is_ok_and(|value| value > 0.0))
     });
     Ok(told && counted)
 }
@@ -318,21 +348,33 @@ async fn named(world: &World, masters: &[usize], who: &str, labels: &[&str]) -> 
     };
     let waited = tokio::time::timeout(SETTLE, look).await;
     waited.with_context(|| {
-        let told = masters.iter().map(|master| std::fs::read_to_string(notices(world, *master)).unwrap_or_default());
-        format!("waited for {who} to be named for {labels:?}; events:\n{}", told.collect::<Vec<_>>().join("\n"))
+        let told = masters
+            .iter()
+            .map(|master| std::fs::read_to_string(notices(world, *master)).unwrap_or_default());
+        format!(
+            "waited for {who} to be named for {labels:?}; events:\n{}",
+            told.collect::<Vec<_>>().join("\n")
+        )
     })?
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named() -> anyhow::Result<()> {
-    let world = World::of(Wish { masters: 3, minions: 1, master_extra: CALM.into(), ..Wish::default() }).await?;
+async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named()
+-> anyhow::Result<()> {
+    let world =
+        World::of(Wish { masters: 3, minions: 1, master_extra: CALM.into(), ..Wish::default() })
+            .await?;
     let mut fleet = swarm::attach(&world, MINIONS, "").await?;
     let loud = rogue(&world, "rogue-flood").await?;
     let mute = rogue(&world, "rogue-deaf").await?;
     world.cluster.accept_all(0).await?;
-    let _watching: Vec<Watching> =
-        (0..3).map(|master| watch_events(&world, master, &notices(&world, master))).collect::<anyhow::Result<_>>()?;
-    let session = SocketAddr::from((world.cluster.fleet.masters[0].address, world.cluster.fleet.ports().session));
+    let _watching: Vec<Watching> = (0..3)
+        .map(|master| watch_events(&world, master, &notices(&world, master)))
+        .collect::<anyhow::Result<_>>()?;
+    let session = SocketAddr::from((
+        world.cluster.fleet.masters[0].address,
+        world.cluster.fleet.ports().session,
+    ));
     let (lead, attack) = watch::channel(false);
     let testbed = Arc::new(Testbed {
         session,
@@ -376,35 +418,53 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     }
     let after = memory(&world);
     println!(
-        "{} returns, {} connections and {} pieces of rubbish meanwhile; masters had {before:?} KiB and have {after:?}",
+        "{} returns, {} connections and {} pieces of rubbish meanwhile; \
+         masters had {before:?} KiB and have {after:?}",
         testbed.returns.load(Relaxed),
         testbed.connections.load(Relaxed),
         testbed.rubbish.load(Relaxed)
     );
-    for (what, quiet, busy) in [("one neighbour", &quiet[0], &busy[0]), ("all neighbours", &quiet[1], &busy[1])] {
+    for (what, quiet, busy) in
+        [("one neighbour", &quiet[0], &busy[0]), ("all neighbours", &quiet[1], &busy[1])]
+    {
         let usual = median(quiet.clone());
         let beside = median(busy.clone());
-        println!("p99 of a job to {what}: {usual:?} usually {quiet:?}, {beside:?} beside offenders {busy:?}");
+        println!(
+            "p99 of a job to {what}: {usual:?} usually {quiet:?}, \
+             {beside:?} beside offenders {busy:?}"
+        );
         ensure!(is_fair(quiet, busy), "jobs to {what} took {beside:?}, and {usual:?} before");
     }
     ensure!(testbed.did_their_worst(), "offenders did less than {WORST:?}");
     for (before, after) in before.iter().zip(&after) {
-        ensure!(after.saturating_sub(*before) <= GROWTH_KIB, "a master grew from {before} to {after} KiB");
+        ensure!(
+            after.saturating_sub(*before) <= GROWTH_KIB,
+            "a master grew from {before} to {after} KiB"
+        );
     }
     let hog = HOG.to_string();
     let rubbish = RUBBISH.to_string();
-    // Four of them are at the first master. The fifth is where it went when it came, which is not for the test to say.
+    // Four of them are at the first master. The fifth is where it went when it came, which is not
+    // for the test to say.
     for (masters, who, labels) in [
         (&[0][..], "rogue-flood", vec!["session_rate"]),
         (&[0], "rogue-deaf", vec!["session_unread", "session_rate"]),
-        (&[0], hog.as_str(), vec!["refused_rate", "refused_address", "refused_unproven", "timed_out"]),
+        (
+            &[0],
+            hog.as_str(),
+            vec!["refused_rate", "refused_address", "refused_unproven", "timed_out"],
+        ),
         (&[0], rubbish.as_str(), vec!["bad_greeting"]),
         (&[0, 1, 2], stuck.as_str(), vec!["session_silent"]),
     ] {
         named(&world, masters, who, &labels).await?;
     }
     let view = jobs::wait(&mut world.cluster.client(0), offered, SETTLE).await?;
-    ensure!(view.missing.iter().all(|missing| missing.state == Progress::Expired), "{:?}", view.missing);
+    ensure!(
+        view.missing.iter().all(|missing| missing.state == Progress::Expired),
+        "{:?}",
+        view.missing
+    );
     world.cluster.fleet.minions[0].process.as_ref().context("it runs")?.thaw();
     let ping = jobs::job(TargetKind::Glob, &stuck, "test.ping", &[]);
     time(&world, 0, &ping, 1).await.context("it goes on")?;

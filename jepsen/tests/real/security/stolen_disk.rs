@@ -1,5 +1,6 @@
-//! The disk of one master was copied. Once that master is removed, the copy is worth nothing: not with the real masters away, not to a
-//! minion that was off since before, and not after the cluster was recovered from the loss of the others, or restored.
+//! The disk of one master was copied. Once that master is removed, the copy is worth nothing: not
+//! with the real masters away, not to a minion that was off since before, and not after the cluster
+//! was recovered from the loss of the others, or restored.
 
 use crate::support::backup_steps::{master_command, restore, save};
 use anyhow::{Context, ensure};
@@ -13,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Sessions that each minion opens with the thief before it is believed that they lead to nothing. Every other one brings a forged proof.
+/// Sessions that each minion opens with the thief before it is believed that they lead to nothing.
+/// Every other one brings a forged proof.
 const VISITS: u64 = 3;
 
 /// The master whose disk is copied.
@@ -31,8 +33,8 @@ async fn steal(world: &mut World) -> anyhow::Result<PathBuf> {
     Ok(loot)
 }
 
-/// The first minion has worked for a master that knows how things are now, and so knows it too. One that is cut off from all of them
-/// at that moment obeys whom it knows for up to a day (ADR 0036).
+/// The first minion has worked for a master that knows how things are now, and so knows it too. One
+/// that is cut off from all of them at that moment obeys whom it knows for up to a day (ADR 0036).
 async fn heard(world: &World) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.ping", &[]);
     job.target.expression = "minion-1".into();
@@ -41,10 +43,16 @@ async fn heard(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With every real master away, the thief comes up where the stolen one was. Both minions come to it, the one that ran all the time
-/// and the one that starts now (`visitors`: unless a higher generation has the first one refuse it at once); neither obeys. Then the
-/// masters `back` return, and both minions work for them.
-async fn gets_nothing(world: &mut World, loot: &Path, back: &[usize], visitors: usize) -> anyhow::Result<()> {
+/// With every real master away, the thief comes up where the stolen one was. Both minions come to
+/// it, the one that ran all the time and the one that starts now (`visitors`: unless a higher
+/// generation has the first one refuse it at once); neither obeys. Then the masters `back` return,
+/// and both minions work for them.
+async fn gets_nothing(
+    world: &mut World,
+    loot: &Path,
+    back: &[usize],
+    visitors: usize,
+) -> anyhow::Result<()> {
     for number in back {
         world.kill_master(*number)?;
     }
@@ -68,8 +76,13 @@ async fn gets_nothing(world: &mut World, loot: &Path, back: &[usize], visitors: 
         world.start_master(*number)?;
     }
     world.cluster.wait_for_connected(back[0], 2).await?;
-    let view = jobs::run(&mut world.cluster.client(back[0]), &jobs::for_all("test.ping", &[]), SETTLE).await?;
-    println!("both minions work for the real masters again {:?} after those were started", clock.monotonic() - began);
+    let view =
+        jobs::run(&mut world.cluster.client(back[0]), &jobs::for_all("test.ping", &[]), SETTLE)
+            .await?;
+    println!(
+        "both minions work for the real masters again {:?} after those were started",
+        clock.monotonic() - began
+    );
     ensure!(view.returns.len() == 2 && !mark.exists(), "{view:?}");
     Ok(())
 }
@@ -86,7 +99,8 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
     heard(&world).await?;
 
     // The shipped commands want the root key, and that of another cluster does not do.
-    let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status =
+        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     let dir = loot.display().to_string();
     let own = world.dir.path().join("own.key").display().to_string();
     let cluster = status.cluster.to_string();
@@ -96,8 +110,13 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
     let bootstrapped = master_command(&world, STOLEN, &init)?;
     ensure!(bootstrapped.status.success(), "{}", said(&bootstrapped));
     let apply = ["recover", "apply", "--confirm", &cluster, "--data-dir", &dir, "--root-key", &own];
-    let refused = master_command(&world, STOLEN, &[&apply[..], &["--passphrase-file", &secret]].concat())?;
-    ensure!(refused.status.code() == Some(77) && said(&refused).contains("nothing changed"), "{}", said(&refused));
+    let refused =
+        master_command(&world, STOLEN, &[&apply[..], &["--passphrase-file", &secret]].concat())?;
+    ensure!(
+        refused.status.code() == Some(77) && said(&refused).contains("nothing changed"),
+        "{}",
+        said(&refused)
+    );
 
     gets_nothing(&mut world, &loot, &[0, 1], 2).await
 }
@@ -107,7 +126,8 @@ async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<(
     let mut world = World::up(3, 2).await?;
     let loot = steal(&mut world).await?;
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status =
+        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     for number in 0..3 {
         world.kill_master(number)?;
     }
@@ -120,7 +140,10 @@ async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<(
     world.cluster.wait_for_connected(0, 1).await?;
     heard(&world).await?;
     let secret = |dir: &Path| std::fs::read(dir.join("state.secret"));
-    ensure!(secret(&loot)? != secret(&world.cluster.fleet.masters[0].data())?, "the thief has the state secret");
+    ensure!(
+        secret(&loot)? != secret(&world.cluster.fleet.masters[0].data())?,
+        "the thief has the state secret"
+    );
     // It is the one in force: join tokens are derived from that.
     world.cluster.join_token(1).await?;
     gets_nothing(&mut world, &loot, &[0], 1).await

@@ -1,6 +1,8 @@
-//! Plans on hosts that have moved or were away, drift, deployments, and new machines that bring themselves up.
+//! Plans on hosts that have moved or were away, drift, deployments, and new machines that bring
+//! themselves up.
 //!
-//! Each minion's directory stands for its `/`; what was done is read there. With `SALTERN_SCREENSHOTS=DIR` the pages are photographed.
+//! Each minion's directory stands for its `/`; what was done is read there. With
+//! `SALTERN_SCREENSHOTS=DIR` the pages are photographed.
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
@@ -62,9 +64,12 @@ impl Fixture {
     fn new_machines_bring_themselves_up(&mut self) -> anyhow::Result<()> {
         let colour = "{{ grains.get('colour', 'red') }}\n";
         std::fs::create_dir(self.world.dir.path().join("salt"))?;
-        for (name, text) in
-            [("top.sls", "base: {'*': [shop]}"), ("shop.sls", SHOP), ("surprise.sls", SURPRISE), ("colour", colour)]
-        {
+        for (name, text) in [
+            ("top.sls", "base: {'*': [shop]}"),
+            ("shop.sls", SHOP),
+            ("surprise.sls", SURPRISE),
+            ("colour", colour),
+        ] {
             std::fs::write(self.world.dir.path().join("salt").join(name), text)?;
         }
         self.push("one")?;
@@ -74,10 +79,16 @@ impl Fixture {
         for number in 0..5 {
             cluster.fleet.write_minion(number, &cluster.ca_fingerprint)?;
             let minion = &mut cluster.fleet.minions[number];
-            let secret = if number < 4 { ("ENROLMENT_TOKEN", token.as_str()) } else { ("AUTOSIGN_GRAINS", "os,id") };
-            for (name, value) in
-                [secret, ("STATE_ROOT", &minion.dir.to_string_lossy()), ("STARTUP_STATES", "highstate")]
-            {
+            let secret = if number < 4 {
+                ("ENROLMENT_TOKEN", token.as_str())
+            } else {
+                ("AUTOSIGN_GRAINS", "os,id")
+            };
+            for (name, value) in [
+                secret,
+                ("STATE_ROOT", &minion.dir.to_string_lossy()),
+                ("STARTUP_STATES", "highstate"),
+            ] {
                 minion.environment.insert(format!("SALTERN_MINION_{name}"), value.into());
             }
             cluster.fleet.start_minion(number)?;
@@ -93,14 +104,18 @@ impl Fixture {
     fn a_plan_tells_drift_from_what_is_intended(&mut self) -> anyhow::Result<String> {
         self.run("echo '<i>mine' | tee minion-1/colour > minion-1/shop.conf")?;
         self.push("two")?;
-        let drift =
-            self.says("saltern drift '*' 2>&1", 1, &["drift: file.managed /colour", "1 with changes, 4 unchanged"])?;
+        let drift = self.says(
+            "saltern drift '*' 2>&1",
+            1,
+            &["drift: file.managed /colour", "1 with changes, 4 unchanged"],
+        )?;
         ensure!(!drift.contains("/hidden") && !drift.contains("saltern apply"), "{drift}");
         self.stop(5)?;
         let disks = "cksum minion-*/{shop.conf,hidden,colour,reloads,data/states.applied}";
         let before = self.run(disks)?;
         let entries = [
-            "intended: file.managed /shop.conf (shop.sls:2)\n  on minion-2, minion-3, minion-4\n    @@ -1 +1 @@\n    -one\n    +two\n",
+            "intended: file.managed /shop.conf (shop.sls:2)\n  on minion-2, minion-3, \
+                 minion-4\n    @@ -1 +1 @@\n    -one\n    +two\n",
             "intended, overwrites drift: file.managed /shop.conf (shop.sls:2)\n  on minion-1\n",
             "drift: file.managed /colour (shop.sls:6)\n  on minion-1\n",
             "triggered: cmd.run",
@@ -130,7 +145,10 @@ impl Fixture {
             [says, "-<i>mine"].iter().try_for_each(|text| browser.wait_for(text))?;
             for (is_dark, width) in [(false, 1280), (true, 390)] {
                 browser.look(is_dark, width)?;
-                browser.wait("a page that fits", &format!("document.documentElement.scrollWidth <= {width}"))?;
+                browser.wait(
+                    "a page that fits",
+                    &format!("document.documentElement.scrollWidth <= {width}"),
+                )?;
                 if let Some(dir) = std::env::var_os("SALTERN_SCREENSHOTS") {
                     std::fs::create_dir_all(&dir)?;
                     browser.photograph(&Path::new(&dir).join(format!("{name}-{width}.png")))?;
@@ -142,7 +160,8 @@ impl Fixture {
         Ok(())
     }
 
-    /// Meanwhile the leader has died and the tree has moved on. So have 2 and 3; 4 is away now, and 5 answered too late.
+    /// Meanwhile the leader has died and the tree has moved on. So have 2 and 3; 4 is away now, and
+    /// 5 answered too late.
     fn what_has_moved_is_refused(&mut self, plan: &str) -> anyhow::Result<()> {
         self.push("three")?;
         self.world.cluster.fleet.start_minion(4)?;
@@ -170,44 +189,66 @@ impl Fixture {
         self.holds("colour", "red mine red red red")?;
         self.holds("reloads", "one,two one one,two one,two one")?;
         let socket = self.world.cluster.fleet.masters[self.survivor()].socket();
-        let drift =
-            self.says(&format!("curl -s --unix-socket {} http://m/v1/drift", socket.display()), 0, &["minion-1"])?;
+        let drift = self.says(
+            &format!("curl -s --unix-socket {} http://m/v1/drift", socket.display()),
+            0,
+            &["minion-1"],
+        )?;
         ensure!(!drift.contains("/colour"), "mended drift is still shown: {drift}");
 
         let plan = self.plan("minion-1", 0, &[])?;
         self.run("salt minion-1 grains.setval extra true")?;
-        self.says(&format!("saltern apply {plan}"), 1, &["the tree now gives this minion other states"]).map(drop)
+        self.says(
+            &format!("saltern apply {plan}"),
+            1,
+            &["the tree now gives this minion other states"],
+        )
+        .map(drop)
     }
 
     fn an_absent_minion_gets_the_newest_deployment(&mut self) -> anyhow::Result<()> {
         self.stop(5)?;
-        let first = self.says("saltern deploy 'minion-[45]' -t 1 2>&1", 3, &["Absent minions catch up"])?;
+        let first =
+            self.says("saltern deploy 'minion-[45]' -t 1 2>&1", 3, &["Absent minions catch up"])?;
         self.push("four")?;
         self.says("saltern deploy 'minion-[45]' -t 1", 3, &["+four"])?;
         self.push("five")?;
-        self.run(&format!("saltern job why {} | grep 'superseded by a newer deployment'", last_word(&first)))?;
+        self.run(&format!(
+            "saltern job why {} | grep 'superseded by a newer deployment'",
+            last_word(&first)
+        ))?;
         self.world.cluster.fleet.start_minion(4)?;
         self.shell.until("grep four $LAB/minion-5/reloads")?;
         self.holds("reloads", "one,two one one,two one,two,three,four one,four")
     }
 
     fn what_the_run_itself_brings_about_is_refused(&self) -> anyhow::Result<()> {
-        let plan = self.plan("minion-1 surprise", 0, &["commands that the tree ran to find out:\n    true"])?;
+        let plan = self.plan(
+            "minion-1 surprise",
+            0,
+            &["commands that the tree ran to find out:\n    true"],
+        )?;
         self.says(&format!("saltern apply {plan}"), 1, &["the plan shows no change here", MOVED])?;
         self.run("cd minion-1 && test -e default-site && grep theirs colour && grep ours new")?;
-        self.plan("minion-1 surprise", 0, &["runs every time: cmd.run", "intended: file.absent"]).map(drop)
+        self.plan("minion-1 surprise", 0, &["runs every time: cmd.run", "intended: file.absent"])
+            .map(drop)
     }
 
     fn rights_are_judged_on_the_plans_own_call(&self) -> anyhow::Result<()> {
         self.run(
-            "umask 077; saltern token create ci --role operator --function 'state.*plan' --target minion-4 > token",
+            "umask 077; saltern token create ci --role operator --function 'state.*plan' --target \
+             minion-4 > token",
         )?;
         let server = self.address(self.survivor());
         let ca = &self.world.cluster.ca_fingerprint;
         let limited = format!("saltern --server {server} --ca-fingerprint {ca} --token-file token");
         let plain = self.plan("'*'", 0, &[])?;
         let with_code = self.plan("minion-4 'pillar={a: b}'", 0, &[])?;
-        let seen = self.says(&format!("{limited} apply {plain} --show"), 0, &["Minions: 1 with changes."])?;
+        let seen = self.says(
+            &format!("{limited} apply {plain} --show"),
+            0,
+            &["Minions: 1 with changes."],
+        )?;
         ensure!(!seen.contains("minion-2"), "{seen}");
         self.says(&format!("{limited} apply {plain}"), 77, &["may not reach"])?;
         self.says(&format!("{limited} apply {with_code}"), 77, &["may not run cmd.run"])?;
@@ -218,23 +259,43 @@ impl Fixture {
 
     fn mistakes_are_named(&self, plan: &str) -> anyhow::Result<()> {
         for (line, code, says) in [
-            ("apply yesterday", 64, "is no id of a plan: copy it from the last line of `saltern plan`"),
+            (
+                "apply yesterday",
+                64,
+                "is no id of a plan: copy it from the last line of `saltern plan`",
+            ),
             (
                 "apply 20261123000630290107",
                 1,
                 "plans are kept for keep_jobs_seconds; make a new one with `saltern plan`",
             ),
-            (&format!("run '*' state.apply_plan {plan} surprise"), 64, "takes the id of a plan and nothing else"),
-            ("run '*' -b 1 state.deploy", 64, "a deployment takes no batch, whose places absent minions would keep"),
+            (
+                &format!("run '*' state.apply_plan {plan} surprise"),
+                64,
+                "takes the id of a plan and nothing else",
+            ),
+            (
+                "run '*' -b 1 state.deploy",
+                64,
+                "a deployment takes no batch, whose places absent minions would keep",
+            ),
             ("plan '*' absent", 1, "no state ran: minion-1, minion-2"),
             ("enrolment autosign '*' uuid /dev/null", 66, "it has no values: write one a line"),
-            ("enrolment revoke 0000000000000000", 1, "`saltern enrolment list` shows those there are"),
+            (
+                "enrolment revoke 0000000000000000",
+                1,
+                "`saltern enrolment list` shows those there are",
+            ),
         ] {
             self.says(&format!("saltern {line}"), code, &[says])?;
         }
-        for (setting, says) in [("ENROLMENT_TOKEN", "it is sle_ and 64"), ("STARTUP_STATES", "sls with sls_list")] {
+        for (setting, says) in
+            [("ENROLMENT_TOKEN", "it is sle_ and 64"), ("STARTUP_STATES", "sls with sls_list")]
+        {
             self.says(
-                &format!("! SALTERN_MINION_{setting}=sls saltern-minion run -c minion-1/minion.yaml"),
+                &format!(
+                    "! SALTERN_MINION_{setting}=sls saltern-minion run -c minion-1/minion.yaml"
+                ),
                 0,
                 &[says],
             )?;
@@ -256,7 +317,8 @@ impl Fixture {
     }
 
     fn push(&self, content: &str) -> anyhow::Result<String> {
-        self.shell.until(&format!("echo {content} > $LAB/salt/shop.conf && saltern files push $LAB/salt"))
+        self.shell
+            .until(&format!("echo {content} > $LAB/salt/shop.conf && saltern files push $LAB/salt"))
     }
 
     /// Kills `minion-NUMBER`.

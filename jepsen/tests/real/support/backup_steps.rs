@@ -1,5 +1,5 @@
-//! What the tests of backup and recovery have in common: a load whose acknowledgements are known, and commands of an
-//! operator.
+//! What the tests of backup and recovery have in common: a load whose acknowledgements are known,
+//! and commands of an operator.
 
 #![allow(dead_code, reason = "each test uses its part")]
 
@@ -97,7 +97,11 @@ async fn write(
     let mut after = 0;
     while !stop.load(Ordering::Relaxed) {
         value += 1;
-        let upto = client.put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value)).await?.revision.0;
+        let upto = client
+            .put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value))
+            .await?
+            .revision
+            .0;
         all.settings.push(Placed { after, upto, what: value });
         after = upto;
         if with_jobs && value.is_multiple_of(4) {
@@ -113,7 +117,10 @@ async fn write(
 
 /// A shell command for one minion.
 pub fn job_of(minion: &str, command: &str, ttl_ms: u64) -> Submit {
-    Submit { ttl_ms: Some(ttl_ms), ..jobs::job(TargetKind::Glob, minion, "cmd.run", &[command.into()]) }
+    Submit {
+        ttl_ms: Some(ttl_ms),
+        ..jobs::job(TargetKind::Glob, minion, "cmd.run", &[command.into()])
+    }
 }
 
 /// `saltern snapshot save`, `verify` and `inspect`: the point in the log.
@@ -136,7 +143,8 @@ pub fn master_command(world: &World, master: usize, words: &[&str]) -> anyhow::R
     Ok(command.output()?)
 }
 
-/// `saltern-master restore` with this root key, or with that of the cluster; whatever comes of it. `fault`: on its way.
+/// `saltern-master restore` with this root key, or with that of the cluster; whatever comes of it.
+/// `fault`: on its way.
 pub fn try_restore(
     world: &World,
     master: usize,
@@ -161,8 +169,9 @@ pub fn restore(world: &World, master: usize, archive: &Path) -> anyhow::Result<S
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The former masters (`former` beside each data directory) come back in place of the running ones, a whole quorum of them: no
-/// minion obeys them. Then they go again, and the minions work for the ones that ran before.
+/// The former masters (`former` beside each data directory) come back in place of the running ones,
+/// a whole quorum of them: no minion obeys them. Then they go again, and the minions work for the
+/// ones that ran before.
 pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Result<()> {
     swap(world, "former", "now")?;
     world.cluster.wait_for_voters(3).await?;
@@ -179,20 +188,25 @@ pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Res
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(SETTLE, told).await.with_context(|| format!("minion {number} refuses no master"))??;
+        tokio::time::timeout(SETTLE, told)
+            .await
+            .with_context(|| format!("minion {number} refuses no master"))??;
     }
     let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
-    let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
+    let connected =
+        list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
     ensure!(connected == 0, "{list:?} with masters of the former cluster");
     swap(world, "now", "former")?;
     world.cluster.wait_for_voters(3).await?;
     world.cluster.wait_for_connected(0, minions).await?;
-    let view = jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE).await?;
+    let view =
+        jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE).await?;
     ensure!(view.returns.len() == minions, "{view:?}");
     Ok(())
 }
 
-/// Ends every master, puts the data directories called `name` in the place of those there are, and starts them.
+/// Ends every master, puts the data directories called `name` in the place of those there are, and
+/// starts them.
 fn swap(world: &mut World, name: &str, aside: &str) -> anyhow::Result<()> {
     for number in 0..world.cluster.fleet.masters.len() {
         world.kill_master(number)?;

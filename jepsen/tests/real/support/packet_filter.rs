@@ -1,7 +1,7 @@
 //! A network namespace for one test, and packets that get lost in it.
 //!
-//! The test starts itself again under `unshare`, so that the namespace goes with its processes. Packets are dropped where
-//! they arrive: the sender hears nothing, as of a broken cable.
+//! The test starts itself again under `unshare`, so that the namespace goes with its processes.
+//! Packets are dropped where they arrive: the sender hears nothing, as of a broken cable.
 
 use crate::support::namespace;
 use anyhow::{Context, ensure};
@@ -49,7 +49,10 @@ pub fn cut(address: Ipv4Addr, ports: Ports, direction: Direction) -> anyhow::Res
 /// Drops the arriving packets that match `rules`: lines of nftables that end in `counter drop`.
 pub fn drop_arriving(rules: &str) -> anyhow::Result<()> {
     nft(&format!(
-        "table inet cut {{\n chain arriving {{\n type filter hook input priority 0; policy accept;\n{rules}\n }}\n}}\n"
+        "table inet cut {{\n chain arriving {{\n type filter hook input priority 0; \
+         policy accept;\n\
+         {rules}\n }}\n\
+         }}\n"
     ))
 }
 
@@ -60,7 +63,8 @@ pub fn dropped() -> anyhow::Result<u64> {
     let mut words = text.split_whitespace();
     let mut dropped = 0;
     while words.by_ref().any(|word| word == "packets") {
-        dropped += words.next().and_then(|count| count.parse::<u64>().ok()).context(text.clone())?;
+        dropped +=
+            words.next().and_then(|count| count.parse::<u64>().ok()).context(text.clone())?;
     }
     Ok(dropped)
 }
@@ -87,6 +91,10 @@ fn run(command: &mut Command, input: &str) -> anyhow::Result<()> {
     let mut child = child.with_context(|| format!("{said}: ops/setup --tests installs it"))?;
     child.stdin.take().context("piped")?.write_all(input.as_bytes())?;
     let output = child.wait_with_output()?;
-    ensure!(output.status.success(), "{said}: {}\n{input}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "{said}: {}\n{input}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(())
 }

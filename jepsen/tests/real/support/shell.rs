@@ -1,4 +1,5 @@
-//! An operator's shell: lines as they are typed, with `saltern` and Salt's programs on the path and `$LAB` a directory to work in.
+//! An operator's shell: lines as they are typed, with `saltern` and Salt's programs on the path and
+//! `$LAB` a directory to work in.
 
 use anyhow::ensure;
 use saltern_jepsen::real::{World, said};
@@ -29,11 +30,17 @@ impl Shell {
 
     /// `line`, ready to be started; further arguments become `$1` and so on.
     pub fn command(&self, line: &str) -> Command {
-        let path = format!("{}/bin:{}", self.lab.display(), std::env::var("PATH").unwrap_or_default());
+        let path =
+            format!("{}/bin:{}", self.lab.display(), std::env::var("PATH").unwrap_or_default());
         let mut command = Command::new("bash");
-        // Salt's five seconds are too few for a busy machine; a line that is about them says `command salt`.
+        // Salt's five seconds are too few for a busy machine; a line that is about them says
+        // `command salt`.
         command.args(["-c", &format!("salt() {{ command salt -t 120 \"$@\"; }}\n{line}"), "bash"]);
-        command.env("PATH", path).env("LAB", &self.lab).env("SALTERN_SERVER", &self.servers).env("NO_COLOR", "1");
+        command
+            .env("PATH", path)
+            .env("LAB", &self.lab)
+            .env("SALTERN_SERVER", &self.servers)
+            .env("NO_COLOR", "1");
         command
     }
 
@@ -49,8 +56,9 @@ impl Shell {
 
     /// Repeats `line` until it succeeds.
     pub fn until(&self, line: &str) -> anyhow::Result<String> {
-        let worked = (0..TRIES)
-            .find_map(|_| self.run(line).inspect_err(|_| std::thread::sleep(Duration::from_millis(250))).ok());
+        let worked = (0..TRIES).find_map(|_| {
+            self.run(line).inspect_err(|_| std::thread::sleep(Duration::from_millis(250))).ok()
+        });
         worked.map_or_else(|| self.run(line), Ok)
     }
 

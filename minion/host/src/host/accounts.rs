@@ -1,4 +1,5 @@
-//! Names and numbers of users and groups: from the host's files, and from its name service for those of a directory.
+//! Names and numbers of users and groups: from the host's files, and from its name service for
+//! those of a directory.
 
 use super::Host;
 use crate::process::Program;
@@ -42,7 +43,10 @@ impl Host {
 
     fn number(&self, database: &'static str, key: &str) -> Option<u32> {
         // To chown(2) the highest number means "leave it".
-        key.parse().ok().or_else(|| self.field(database, key, 2)?.parse().ok()).filter(|number| *number != u32::MAX)
+        key.parse()
+            .ok()
+            .or_else(|| self.field(database, key, 2)?.parse().ok())
+            .filter(|number| *number != u32::MAX)
     }
 
     fn field(&self, database: &'static str, key: &str, column: usize) -> Option<String> {
@@ -55,7 +59,10 @@ impl Host {
     fn row(&self, database: &str, key: &str) -> Option<String> {
         let local = self.read_text(format!("/etc/{database}")).ok().flatten().unwrap_or_default();
         let column = if key.parse::<u32>().is_ok() { 2 } else { 0 };
-        let row = local.lines().find(|row| row.split(':').nth(column) == Some(key)).map(str::to_owned);
-        row.or_else(|| self.query(&Program::new("getent").args([database, "--", key])).ok()?.checked().ok())
+        let row =
+            local.lines().find(|row| row.split(':').nth(column) == Some(key)).map(str::to_owned);
+        row.or_else(|| {
+            self.query(&Program::new("getent").args([database, "--", key])).ok()?.checked().ok()
+        })
     }
 }

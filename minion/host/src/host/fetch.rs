@@ -1,7 +1,8 @@
-//! Sources of files: `salt://`, the host's own files, and `http`, `https` and `ftp` by the program `curl`.
+//! Sources of files: `salt://`, the host's own files, and `http`, `https` and `ftp` by the program
+//! `curl`.
 //!
-//! **Invariants.** A download lies in a private temporary file, which ends with its [`Fetched`]. The password of a URL stands on no
-//! command line and in no message.
+//! **Invariants.** A download lies in a private temporary file, which ends with its [`Fetched`].
+//! The password of a URL stands on no command line and in no message.
 
 use super::{Host, cannot, read};
 use crate::paths::{LastLink, Resolver};
@@ -11,9 +12,11 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
-/// A server that sends nothing for a minute has failed, and a redirection leads to no other kind of source.
-const CURL_OPTIONS: &str = "--disable --silent --show-error --fail --location --globoff --proto-redir =http,https,ftp \
-                            --connect-timeout 30 --speed-limit 1 --speed-time 60 --config -";
+/// A server that sends nothing for a minute has failed, and a redirection leads to no other kind of
+/// source.
+const CURL_OPTIONS: &str = "--disable --silent --show-error --fail --location --globoff \
+                            --proto-redir =http,https,ftp --connect-timeout 30 --speed-limit 1 \
+                            --speed-time 60 --config -";
 
 /// Where a file comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,12 +41,16 @@ impl<'a> Source<'a> {
             ("salt", rest) => {
                 let (path, saltenv) = rest.split_once("?saltenv=").unwrap_or((rest, saltenv));
                 if path.split('/').any(|part| part == "..") {
-                    return Err(ArgumentError(format!("{url} may lead out of the file root: write it without `..`")));
+                    return Err(ArgumentError(format!(
+                        "{url} may lead out of the file root: write it without `..`"
+                    )));
                 }
                 Ok(Self::Tree { saltenv, path: path.trim_matches('/') })
             }
             ("file", path) if path.starts_with('/') => Ok(Self::Local(path)),
-            ("http" | "https" | "ftp", rest) if !rest.contains(char::is_control) => Ok(Self::Remote),
+            ("http" | "https" | "ftp", rest) if !rest.contains(char::is_control) => {
+                Ok(Self::Remote)
+            }
             _ => Err(ArgumentError(format!(
                 "{:?} is no source: use salt://, https://, http://, ftp:// or an absolute path",
                 without_password(url)
@@ -70,7 +77,9 @@ impl Fetched {
     /// Opens it for reading.
     pub fn open(&self) -> Result<File, FunctionError> {
         let file = if self.is_local {
-            Resolver::machine().locate(&self.path, LastLink::Follow).and_then(|place| read::open_regular(&place))
+            Resolver::machine()
+                .locate(&self.path, LastLink::Follow)
+                .and_then(|place| read::open_regular(&place))
         } else {
             File::open(&self.path)
         };
@@ -90,25 +99,42 @@ impl Host {
     }
 
     /// The same; without `verify_ssl` any certificate is accepted.
-    pub fn fetch_with(&self, url: &str, saltenv: &str, verify_ssl: bool) -> Result<Fetched, FunctionError> {
+    pub fn fetch_with(
+        &self,
+        url: &str,
+        saltenv: &str,
+        verify_ssl: bool,
+    ) -> Result<Fetched, FunctionError> {
         let source = Source::parse(url, saltenv)?;
         let path = match source {
             Source::Tree { saltenv, path } => {
-                let missing = || FunctionError::Failed(format!("Source file {url} not found in saltenv '{saltenv}'"));
+                let missing = || {
+                    FunctionError::Failed(format!(
+                        "Source file {url} not found in saltenv '{saltenv}'"
+                    ))
+                };
                 self.tree.file(saltenv, path)?.ok_or_else(missing)?
             }
             Source::Local(path) if self.metadata(path)?.is_some_and(|found| found.is_file()) => {
                 self.followed(Path::new(path))
             }
-            Source::Local(path) => return Err(FunctionError::Failed(format!("Local file source {path} does not exist"))),
-            Source::Remote => return self.download(url, verify_ssl).map_err(cannot("download", without_password(url))),
+            Source::Local(path) => {
+                return Err(FunctionError::Failed(format!(
+                    "Local file source {path} does not exist"
+                )));
+            }
+            Source::Remote => {
+                return self
+                    .download(url, verify_ssl)
+                    .map_err(cannot("download", without_password(url)));
+            }
         };
         Ok(Fetched { path, is_local: matches!(source, Source::Local(_)), _download: None })
     }
 
     fn download(&self, url: &str, verify_ssl: bool) -> Result<Fetched, FunctionError> {
-        let file =
-            tempfile::NamedTempFile::with_prefix("saltern-").map_err(cannot("write to", std::env::temp_dir()))?;
+        let file = tempfile::NamedTempFile::with_prefix("saltern-")
+            .map_err(cannot("write to", std::env::temp_dir()))?;
         let quoted = url.replace('\\', "%5C").replace('"', "%22").replace(' ', "%20");
         let curl = Program::new("curl")
             .args(CURL_OPTIONS.split(' '))
@@ -117,13 +143,19 @@ impl Host {
             .stdin(format!("url = \"{quoted}\"\n"));
         // Not as the state's `runas`: the file is the minion's.
         self.wait(process::run(&self.context, &curl))?.checked()?;
-        Ok(Fetched { path: file.path().to_owned(), is_local: false, _download: Some(file.into_temp_path()) })
+        Ok(Fetched {
+            path: file.path().to_owned(),
+            is_local: false,
+            _download: Some(file.into_temp_path()),
+        })
     }
 }
 
 /// A URL as messages show it. A user without a password goes too: it is often a token.
 pub fn without_password(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://").filter(|(scheme, _)| !matches!(*scheme, "ssh" | "salt")) else {
+    let Some((scheme, rest)) =
+        url.split_once("://").filter(|(scheme, _)| !matches!(*scheme, "ssh" | "salt"))
+    else {
         return url.to_owned();
     };
     let end = rest.split('/').next().and_then(|authority| authority.rfind('@'));

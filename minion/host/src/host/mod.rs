@@ -1,10 +1,11 @@
 //! The two handles through which functions reach their host: [`Host`] looks, [`HostMut`] changes.
 //!
-//! Both block, and belong to one thread and one run. Paths are given as the host sees them; with a root directory other than `/` they
-//! lead below that directory, also through links and `..`. Every method resolves them by the rule of [`crate::paths`].
+//! Both block, and belong to one thread and one run. Paths are given as the host sees them; with a
+//! root directory other than `/` they lead below that directory, also through links and `..`. Every
+//! method resolves them by the rule of [`crate::paths`].
 //!
-//! **Caveats.** Programs are not confined to the root directory. That a program given to [`Host::query`] changes nothing is its
-//! caller's promise.
+//! **Caveats.** Programs are not confined to the root directory. That a program given to
+//! [`Host::query`] changes nothing is its caller's promise.
 
 mod accounts;
 mod fetch;
@@ -30,7 +31,8 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
-/// Stops a run when it is dropped: the program that runs is killed, no other starts, and no state acts.
+/// Stops a run when it is dropped: the program that runs is killed, no other starts, and no state
+/// acts.
 pub type Stopper = tokio_util::sync::DropGuard;
 
 /// A host that can be looked at.
@@ -82,7 +84,8 @@ impl Host {
         self.context.grains.get(name).and_then(Value::as_str)
     }
 
-    /// Runs a program that changes nothing. An exit code other than 0 is no error: see [`Ran::checked`].
+    /// Runs a program that changes nothing. An exit code other than 0 is no error: see
+    /// [`Ran::checked`].
     pub fn query(&self, program: &Program) -> Result<Ran, FunctionError> {
         self.wait(process::run(&self.context, &self.with_login(program.clone())))
     }
@@ -95,8 +98,12 @@ impl Host {
         })
     }
 
-    /// The `T` that `read` found out about the host. It is read again after anything has been changed.
-    pub fn cached<T: 'static>(&self, read: impl FnOnce() -> Result<T, FunctionError>) -> Result<Rc<T>, FunctionError> {
+    /// The `T` that `read` found out about the host. It is read again after anything has been
+    /// changed.
+    pub fn cached<T: 'static>(
+        &self,
+        read: impl FnOnce() -> Result<T, FunctionError>,
+    ) -> Result<Rc<T>, FunctionError> {
         self.cached.get().map_or_else(|| Ok(self.cached.put(read()?)), Ok)
     }
 
@@ -123,12 +130,22 @@ impl Host {
 
     /// The bits that new files and directories lack.
     pub fn umask(&self) -> u32 {
-        self.login.borrow().1.as_ref().and_then(|mask| u32::from_str_radix(mask, 8).ok()).unwrap_or(0o022)
+        self.login
+            .borrow()
+            .1
+            .as_ref()
+            .and_then(|mask| u32::from_str_radix(mask, 8).ok())
+            .unwrap_or(0o022)
     }
 
-    /// Drives `work` on a runtime of this handle: the caller's own may be gone when its job is killed.
-    pub fn wait<T>(&self, work: impl Future<Output = Result<T, FunctionError>>) -> Result<T, FunctionError> {
-        let runtime = self.runtime.get_or_init(|| Builder::new_current_thread().enable_all().build());
+    /// Drives `work` on a runtime of this handle: the caller's own may be gone when its job is
+    /// killed.
+    pub fn wait<T>(
+        &self,
+        work: impl Future<Output = Result<T, FunctionError>>,
+    ) -> Result<T, FunctionError> {
+        let runtime =
+            self.runtime.get_or_init(|| Builder::new_current_thread().enable_all().build());
         let runtime = runtime.as_ref().map_err(cannot("wait for", "a program"))?;
         runtime.block_on(self.stopped.run_until_cancelled(work)).ok_or_else(stopped)?
     }
@@ -141,7 +158,8 @@ impl HostMut {
         Self(Host { context, root: root.into(), tree, cached, kept, login, stopped, runtime })
     }
 
-    /// Sets `runas` and `umask`, which every state may have, until they are set again. A program's own win.
+    /// Sets `runas` and `umask`, which every state may have, until they are set again. A program's
+    /// own win.
     pub fn set_login(&self, runas: Option<String>, umask: Option<String>) {
         self.login.replace((runas, umask));
     }
@@ -152,7 +170,10 @@ impl HostMut {
     }
 
     /// Does `work` unless the run is stopped, and forgets what was [cached](Host::cached).
-    pub fn change<T>(&self, work: impl FnOnce() -> Result<T, FunctionError>) -> Result<T, FunctionError> {
+    pub fn change<T>(
+        &self,
+        work: impl FnOnce() -> Result<T, FunctionError>,
+    ) -> Result<T, FunctionError> {
         if self.is_stopped() {
             return Err(stopped());
         }

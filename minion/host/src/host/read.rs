@@ -1,8 +1,9 @@
-//! Reading the host's files. A file that is not there is `None`; one that cannot be read is a failure, never an empty file.
+//! Reading the host's files. A file that is not there is `None`; one that cannot be read is a
+//! failure, never an empty file.
 
 use super::Host;
 use crate::FunctionError;
-use crate::paths::{LastLink, Place, UnsafePathError, Resolver, present};
+use crate::paths::{LastLink, Place, Resolver, UnsafePathError, present};
 use crate::process::PATH;
 use rustix::fs::OFlags;
 use saltern_wire::target::Glob;
@@ -12,12 +13,15 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Bytes of a file that is read as a whole, to be edited or rendered. Copies and hashes stream, and have no limit.
+/// Bytes of a file that is read as a whole, to be edited or rendered. Copies and hashes stream, and
+/// have no limit.
 const WHOLE_BYTES_MAX: u64 = 256 << 20;
 
 /// Turns an error into `Cannot VERB PATH: error`.
 pub fn cannot<E: Display>(verb: &str, path: impl AsRef<Path>) -> impl Fn(E) -> FunctionError {
-    move |error| FunctionError::Failed(format!("Cannot {verb} {}: {error}", path.as_ref().display()))
+    move |error| {
+        FunctionError::Failed(format!("Cannot {verb} {}: {error}", path.as_ref().display()))
+    }
 }
 
 impl Host {
@@ -26,9 +30,11 @@ impl Host {
         Resolver::below(&self.root)
     }
 
-    /// Returns the name of `path` for a program, which is not confined to the root directory. A link at its end is not followed.
+    /// Returns the name of `path` for a program, which is not confined to the root directory. A
+    /// link at its end is not followed.
     ///
-    /// The result is not checked: declare it with [`Program::uses`](crate::Program::uses) or `Program::path_arg`.
+    /// The result is not checked: declare it with [`Program::uses`](crate::Program::uses) or
+    /// `Program::path_arg`.
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         match path.parent().zip(path.file_name()) {
@@ -47,31 +53,38 @@ impl Host {
         self.root.join(path.strip_prefix("/").unwrap_or(&path))
     }
 
-    /// Returns `path` without links, `.` and `..`, as far as it exists. Fails on a link that the rule refuses.
+    /// Returns `path` without links, `.` and `..`, as far as it exists. Fails on a link that the
+    /// rule refuses.
     pub fn follow(&self, path: impl AsRef<Path>) -> Result<PathBuf, FunctionError> {
         self.resolver().follow(path.as_ref()).map_err(cannot("follow", path))
     }
 
-    /// Does the same through the links of all users. The result is for comparing and showing: never read or change it.
+    /// Does the same through the links of all users. The result is for comparing and showing: never
+    /// read or change it.
     pub fn resolve(&self, path: impl AsRef<Path>) -> PathBuf {
         self.resolver().follow_unchecked(path.as_ref())
     }
 
     /// What is at `path`, behind links.
     pub fn metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, FunctionError> {
-        let found = self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", &path))?;
+        let found =
+            self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", &path))?;
         Ok(found.filter(|found| found.is_dir() || !names_directory(path.as_ref())))
     }
 
     /// What is at `path`, which may be a link.
-    pub fn symlink_metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, FunctionError> {
+    pub fn symlink_metadata(
+        &self,
+        path: impl AsRef<Path>,
+    ) -> Result<Option<Metadata>, FunctionError> {
         self.inspect(path.as_ref(), LastLink::Keep).map_err(cannot("look at", path))
     }
 
     /// Returns the type of what `path` leads to, or `None` if there is nothing.
     ///
-    /// A link at the end is followed whichever user controls it. This reveals only the type, and tests for a user's
-    /// `venv/bin/python` need it. Whatever then reads or changes the file applies the rule in full.
+    /// A link at the end is followed whichever user controls it. This reveals only the type, and
+    /// tests for a user's `venv/bin/python` need it. Whatever then reads or changes the file
+    /// applies the rule in full.
     pub fn file_type(&self, path: impl AsRef<Path>) -> Result<Option<FileType>, FunctionError> {
         let found = match self.symlink_metadata(&path)? {
             Some(link) if link.is_symlink() => self.symlink_metadata(self.resolve(&path))?,
@@ -91,7 +104,8 @@ impl Host {
         matches!(self.file_type(path), Ok(Some(found)) if found.is_file())
     }
 
-    /// Fails if a link before the last name of `path` is refused, which `is_file`, `is_dir` and `link` answer with "no".
+    /// Fails if a link before the last name of `path` is refused, which `is_file`, `is_dir` and
+    /// `link` answer with "no".
     pub fn check_parents(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         match self.resolver().handle(path.as_ref(), LastLink::Keep) {
             Err(error) if UnsafePathError::caused(&error) => Err(cannot("look at", path)(error)),
@@ -101,13 +115,17 @@ impl Host {
 
     /// The target of the link at `path`, if there is one.
     pub fn link(&self, path: impl AsRef<Path>) -> Option<PathBuf> {
-        self.resolver().locate(path.as_ref(), LastLink::Keep).and_then(|place| place.read_link()).ok()
+        self.resolver()
+            .locate(path.as_ref(), LastLink::Keep)
+            .and_then(|place| place.read_link())
+            .ok()
     }
 
     /// Opens a regular file for reading. A pipe or a device, which might never end, is refused.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Option<File>, FunctionError> {
         let place = self.resolver().locate(path.as_ref(), LastLink::Follow);
-        let file = present(place.and_then(|place| open_regular(&place))).map_err(cannot("read", &path))?;
+        let file =
+            present(place.and_then(|place| open_regular(&place))).map_err(cannot("read", &path))?;
         Ok(file.filter(|_| !names_directory(path.as_ref())))
     }
 
@@ -121,7 +139,8 @@ impl Host {
         self.open(&path)?.map(whole).transpose().map_err(cannot("read", path))
     }
 
-    /// The content of a file as text. Bytes that are no UTF-8 become replacement characters: do not write it back.
+    /// The content of a file as text. Bytes that are no UTF-8 become replacement characters: do not
+    /// write it back.
     pub fn read_text(&self, path: impl AsRef<Path>) -> Result<Option<String>, FunctionError> {
         Ok(self.read(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
@@ -136,8 +155,13 @@ impl Host {
         Ok(children)
     }
 
-    /// Everything down to `depth` levels below a directory, each directory before its content. Links in it are not followed.
-    pub fn walk(&self, dir: impl AsRef<Path>, depth: usize) -> Result<Vec<(PathBuf, Metadata)>, FunctionError> {
+    /// Everything down to `depth` levels below a directory, each directory before its content.
+    /// Links in it are not followed.
+    pub fn walk(
+        &self,
+        dir: impl AsRef<Path>,
+        depth: usize,
+    ) -> Result<Vec<(PathBuf, Metadata)>, FunctionError> {
         let mut found = Vec::new();
         let mut open = vec![(dir.as_ref().to_owned(), depth)];
         while let Some((dir, depth)) = open.pop() {
@@ -161,8 +185,11 @@ impl Host {
                 continue;
             }
             let glob = Glob::new(part);
-            let fits = |name: &str| glob.matches(name) && (part.starts_with('.') || !name.starts_with('.'));
-            paths = paths.iter().map(|dir| self.children(dir)).collect::<Result<Vec<_>, _>>()?.concat();
+            let fits = |name: &str| {
+                glob.matches(name) && (part.starts_with('.') || !name.starts_with('.'))
+            };
+            paths =
+                paths.iter().map(|dir| self.children(dir)).collect::<Result<Vec<_>, _>>()?.concat();
             paths.retain(|path| fits(&path.file_name().unwrap_or_default().to_string_lossy()));
         }
 
@@ -170,7 +197,9 @@ impl Host {
         for path in paths {
             match self.resolver().handle(&path, LastLink::Keep) {
                 Ok(_) => existing.push(path),
-                Err(error) if UnsafePathError::caused(&error) => return Err(cannot("look at", path)(error)),
+                Err(error) if UnsafePathError::caused(&error) => {
+                    return Err(cannot("look at", path)(error));
+                }
                 Err(_) => {}
             }
         }
@@ -179,8 +208,13 @@ impl Host {
 
     /// The path of the program that this name would run.
     pub fn which(&self, name: &str) -> Option<String> {
-        let runs = |path: &PathBuf| path.metadata().is_ok_and(|found| found.is_file() && found.mode() & 0o111 != 0);
-        PATH.split(':').map(|dir| Path::new(dir).join(name)).find(runs).map(|path| path.display().to_string())
+        let runs = |path: &PathBuf| {
+            path.metadata().is_ok_and(|found| found.is_file() && found.mode() & 0o111 != 0)
+        };
+        PATH.split(':')
+            .map(|dir| Path::new(dir).join(name))
+            .find(runs)
+            .map(|path| path.display().to_string())
     }
 
     fn inspect(&self, path: &Path, last: LastLink) -> io::Result<Option<Metadata>> {
@@ -196,7 +230,11 @@ fn names_directory(path: &Path) -> bool {
 /// Opens the file at `place` for reading, if it is a regular one.
 pub(super) fn open_regular(place: &Place<'_>) -> io::Result<File> {
     let file = place.open(OFlags::RDONLY)?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
+    if file.metadata()?.is_file() {
+        Ok(file)
+    } else {
+        Err(io::Error::other("it is no regular file"))
+    }
 }
 
 /// All bytes of a file.

@@ -1,7 +1,7 @@
 //! The host's administration programs, and the configuration files that are edited beside them.
 //!
-//! **Invariant.** Below a root directory these programs are taken from that directory's `usr/bin`: a test or a swarm cannot reach the
-//! packages, services and users of the machine that it runs on.
+//! **Invariant.** Below a root directory these programs are taken from that directory's `usr/bin`:
+//! a test or a swarm cannot reach the packages, services and users of the machine that it runs on.
 
 use super::{Host, HostMut, cannot};
 use crate::FunctionError;
@@ -30,13 +30,18 @@ impl Host {
         self.query(program)?.checked()
     }
 
-    /// The text of a configuration file, empty if it is not there. It may be written back: what is no UTF-8 is refused.
+    /// The text of a configuration file, empty if it is not there. It may be written back: what is
+    /// no UTF-8 is refused.
     pub fn read_config(&self, path: impl AsRef<Path>) -> Result<String, FunctionError> {
         String::from_utf8(self.read(&path)?.unwrap_or_default()).map_err(cannot("read", path))
     }
 
     fn tool_path(&self, name: &str) -> String {
-        if self.root == Path::new("/") { name.into() } else { format!("{}/usr/bin/{name}", self.root.display()) }
+        if self.root == Path::new("/") {
+            name.into()
+        } else {
+            format!("{}/usr/bin/{name}", self.root.display())
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! What functions need of the state tree. The caller supplies it: this crate knows neither masters nor templates.
+//! What functions need of the state tree. The caller supplies it: this crate knows neither masters
+//! nor templates.
 
 use crate::{FunctionError, Invocation, Outcomes};
 use saltern_wire::{Map, Value};
@@ -6,7 +7,8 @@ use std::path::PathBuf;
 
 /// `salt://` files, templates and pillar. Paths are relative to the file root, and hold no `..`.
 pub trait Tree {
-    /// Where the content of a file lies on this machine; `None` if the environment has no such file.
+    /// Where the content of a file lies on this machine; `None` if the environment has no such
+    /// file.
     fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, FunctionError>;
 
     /// The permission bits of a file, where they are not those of [`Tree::file`].
@@ -14,14 +16,16 @@ pub trait Tree {
         Ok(None)
     }
 
-    /// Everything below a directory, at any depth and through links, by its path from there; `None` if there is no such directory.
+    /// Everything below a directory, at any depth and through links, by its path from there; `None`
+    /// if there is no such directory.
     fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError>;
 
     /// The text of a Jinja template, as `file.managed` writes it.
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError>;
 
-    /// Runs a function of the caller; `None` if it has none of that name. States ask for `pillar.get(key, default=None, delimiter=)`,
-    /// `slsutil.serialize(serializer, obj, **options)` and `slsutil.deserialize(serializer, text)`.
+    /// Runs a function of the caller; `None` if it has none of that name. States ask for
+    /// `pillar.get(key, default=None, delimiter=)`, `slsutil.serialize(serializer, obj, **options)`
+    /// and `slsutil.deserialize(serializer, text)`.
     fn call(&self, call: &Invocation) -> Option<Outcomes>;
 }
 
@@ -45,7 +49,8 @@ pub struct Template<'a> {
     pub path: Option<&'a str>,
     /// The environment of its imports.
     pub saltenv: &'a str,
-    /// Its variables. They win over `salt`, `grains`, `pillar`, `opts` and `saltenv`, which the caller adds.
+    /// Its variables. They win over `salt`, `grains`, `pillar`, `opts` and `saltenv`, which the
+    /// caller adds.
     pub context: &'a Map,
 }
 
@@ -55,7 +60,9 @@ pub struct NoTree;
 
 impl NoTree {
     fn lacks(what: &str) -> FunctionError {
-        FunctionError::Failed(format!("{what} needs a state tree, and this call has none: use it in a state"))
+        FunctionError::Failed(format!(
+            "{what} needs a state tree, and this call has none: use it in a state"
+        ))
     }
 }
 
@@ -84,14 +91,28 @@ impl dyn Tree {
         self.ask("pillar.get", vec![key.into()], Map::from_iter(keywords))
     }
 
-    /// A setting such as `postgres.port`, from the configuration, the grains or the pillar; `None` if it is missing or empty.
+    /// A setting such as `postgres.port`, from the configuration, the grains or the pillar; `None`
+    /// if it is missing or empty.
     pub fn option(&self, name: &str) -> Result<Option<Value>, FunctionError> {
-        let call = Invocation { function: "config.option".into(), arguments: vec![name.into()], keywords: Map::new() };
-        Ok(self.call(&call).transpose()?.map(|returned| returned.value).filter(crate::python::is_true))
+        let call = Invocation {
+            function: "config.option".into(),
+            arguments: vec![name.into()],
+            keywords: Map::new(),
+        };
+        Ok(self
+            .call(&call)
+            .transpose()?
+            .map(|returned| returned.value)
+            .filter(crate::python::is_true))
     }
 
     /// The value of one of the caller's functions.
-    pub fn ask(&self, function: &str, arguments: Vec<Value>, keywords: Map) -> Result<Value, FunctionError> {
+    pub fn ask(
+        &self,
+        function: &str,
+        arguments: Vec<Value>,
+        keywords: Map,
+    ) -> Result<Value, FunctionError> {
         let call = Invocation { function: function.into(), arguments, keywords };
         Ok(self.call(&call).ok_or_else(|| NoTree::lacks(function))??.value)
     }

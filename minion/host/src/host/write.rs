@@ -1,10 +1,11 @@
 //! Changing the host's files.
 //!
-//! **Invariants.** A file is replaced as a whole or not at all: its successor is written beside it, readable by the minion alone,
-//! gets owner and mode, is synced, and then takes its name. Owner and mode are set through a descriptor, never through a link.
+//! **Invariants.** A file is replaced as a whole or not at all: its successor is written beside it,
+//! readable by the minion alone, gets owner and mode, is synced, and then takes its name. Owner and
+//! mode are set through a descriptor, never through a link.
 //!
-//! **Caveat.** A file that cannot be replaced, because it is a mount point (`/etc/hosts` in a container) or the kernel's, is
-//! written in place.
+//! **Caveat.** A file that cannot be replaced, because it is a mount point (`/etc/hosts` in a
+//! container) or the kernel's, is written in place.
 
 use super::{HostMut, cannot};
 use crate::FunctionError;
@@ -47,7 +48,11 @@ impl Permissions {
 
     /// These, with `other` for what they leave open.
     pub fn or(self, other: Self) -> Self {
-        Self { uid: self.uid.or(other.uid), gid: self.gid.or(other.gid), mode: self.mode.or(other.mode) }
+        Self {
+            uid: self.uid.or(other.uid),
+            gid: self.gid.or(other.gid),
+            mode: self.mode.or(other.mode),
+        }
     }
 
     /// The minion's user and group.
@@ -59,10 +64,15 @@ impl Permissions {
         }
     }
 
-    /// These for the successor or copy of a file that had `old`. As with chown(2), set-id bits do not pass to another owner.
+    /// These for the successor or copy of a file that had `old`. As with chown(2), set-id bits do
+    /// not pass to another owner.
     pub fn over(self, old: Self) -> Self {
         let new = self.or(old);
-        let lost = if (new.uid, new.gid) == (old.uid, old.gid) { Mode::empty() } else { Mode::SUID | Mode::SGID };
+        let lost = if (new.uid, new.gid) == (old.uid, old.gid) {
+            Mode::empty()
+        } else {
+            Mode::SUID | Mode::SGID
+        };
         self.or(Self { mode: old.mode.map(|mode| mode & !lost.bits()), ..old })
     }
 
@@ -74,7 +84,8 @@ impl Permissions {
         if uid.is_some() || gid.is_some() {
             rustix::fs::chownat(file, "", uid, gid, AtFlags::EMPTY_PATH)?;
         }
-        let Some(mode) = self.mode.filter(|_| !found.is_symlink()).map(fs::Permissions::from_mode) else {
+        let Some(mode) = self.mode.filter(|_| !found.is_symlink()).map(fs::Permissions::from_mode)
+        else {
             return Ok(());
         };
         // fchmod(2) refuses a descriptor that only names its file.
@@ -84,10 +95,20 @@ impl Permissions {
 }
 
 impl HostMut {
-    /// Replaces the content of the file that `path` leads to. It keeps its owner and mode; a new one gets `mode_if_new`.
-    pub fn write(&self, path: impl AsRef<Path>, content: impl AsRef<[u8]>, mode_if_new: u32) -> Result<(), FunctionError> {
+    /// Replaces the content of the file that `path` leads to. It keeps its owner and mode; a new
+    /// one gets `mode_if_new`.
+    pub fn write(
+        &self,
+        path: impl AsRef<Path>,
+        content: impl AsRef<[u8]>,
+        mode_if_new: u32,
+    ) -> Result<(), FunctionError> {
         let mode = self.metadata(&path)?.is_none().then_some(mode_if_new);
-        self.replace(&self.follow(path)?, &mut content.as_ref(), Permissions { mode, ..Permissions::default() })
+        self.replace(
+            &self.follow(path)?,
+            &mut content.as_ref(),
+            Permissions { mode, ..Permissions::default() },
+        )
     }
 
     /// Removes a file, a link, or a directory with all that is in it, if it is there.
@@ -109,7 +130,11 @@ impl HostMut {
     }
 
     /// The same, with `permissions` for each directory that is made.
-    pub fn create_dirs_with(&self, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
+    pub fn create_dirs_with(
+        &self,
+        path: &Path,
+        permissions: Permissions,
+    ) -> Result<(), FunctionError> {
         // `is_dir` would take a refused link for the directory.
         self.follow(path)?;
 
@@ -125,14 +150,20 @@ impl HostMut {
         Ok(())
     }
 
-    /// Puts a file with `content` at `path`, also in the place of a link. What `permissions` leave open stays as it was.
-    pub fn replace(&self, path: &Path, content: &mut dyn Read, permissions: Permissions) -> Result<(), FunctionError> {
+    /// Puts a file with `content` at `path`, also in the place of a link. What `permissions` leave
+    /// open stays as it was.
+    pub fn replace(
+        &self,
+        path: &Path,
+        content: &mut dyn Read,
+        permissions: Permissions,
+    ) -> Result<(), FunctionError> {
         let old = self.symlink_metadata(path)?.filter(|old| !old.is_symlink());
         if old.as_ref().is_some_and(|old| !old.is_file()) {
             return Err(cannot("write", path)("it is no regular file"));
         }
-        let permissions =
-            permissions.over(old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of));
+        let permissions = permissions
+            .over(old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of));
         self.at("write", path, |place| {
             if self.root() == Path::new("/")
                 && ["/proc", "/sys"].iter().any(|kernels| place.path().starts_with(kernels))
@@ -170,12 +201,21 @@ impl HostMut {
     }
 
     /// Sets owner and mode of what is at `path`. A link gets the owner itself, and has no mode.
-    pub fn set_permissions(&self, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
+    pub fn set_permissions(
+        &self,
+        path: &Path,
+        permissions: Permissions,
+    ) -> Result<(), FunctionError> {
         self.at("set owner and mode of", path, |place| permissions.apply(&place.handle()?))
     }
 
     /// The same for a path that a walk through `dir` found.
-    pub fn set_permissions_below(&self, dir: &Path, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
+    pub fn set_permissions_below(
+        &self,
+        dir: &Path,
+        path: &Path,
+        permissions: Permissions,
+    ) -> Result<(), FunctionError> {
         self.below("set owner and mode of", dir, path, |place| permissions.apply(&place.handle()?))
     }
 
@@ -190,8 +230,9 @@ impl HostMut {
         self.create_dirs_with(dir, Permissions::mode(0o700))
     }
 
-    /// Does `work` on `path`, reached from `dir` without following a link. The directory's owner may have put one on the way since
-    /// the walk, to steer root to `/etc`. What is no longer there is passed over.
+    /// Does `work` on `path`, reached from `dir` without following a link. The directory's owner
+    /// may have put one on the way since the walk, to steer root to `/etc`. What is no longer there
+    /// is passed over.
     fn below<'a>(
         &'a self,
         verb: &str,
@@ -205,7 +246,10 @@ impl HostMut {
             let mut place = self.resolver().locate(dir, last)?;
             for component in way.components() {
                 let Component::Normal(name) = component else {
-                    return Err(io::Error::other(format!("it may lie outside of {}", dir.display())));
+                    return Err(io::Error::other(format!(
+                        "it may lie outside of {}",
+                        dir.display()
+                    )));
                 };
                 place = place.child(name)?;
             }
@@ -214,7 +258,8 @@ impl HostMut {
         self.change(|| present(reach()).map(drop).map_err(cannot(verb, path)))
     }
 
-    /// Does `work` at the place of `path`, where a link at the end is not followed. A failure reads `Cannot VERB PATH`.
+    /// Does `work` at the place of `path`, where a link at the end is not followed. A failure reads
+    /// `Cannot VERB PATH`.
     pub fn at<'a, T>(
         &'a self,
         verb: &str,
@@ -228,12 +273,14 @@ impl HostMut {
     }
 }
 
-/// A free name beside `place`, which `run-parts`, `sudo` and `*.conf` pass over. What a killed run left of its own is removed.
+/// A free name beside `place`, which `run-parts`, `sudo` and `*.conf` pass over. What a killed run
+/// left of its own is removed.
 fn successor<'a>(place: &Place<'a>) -> io::Result<TemporaryName<'a>> {
     let name = blake3::hash(place.path().file_name().unwrap_or_default().as_bytes()).to_hex();
     let successor = place.sibling(format!(".saltern-{:.16}~", name.as_str()));
     let left = successor.open(OFlags::RDONLY);
-    let is_in_use = left.is_ok_and(|left| matches!(left.try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
+    let is_in_use =
+        left.is_ok_and(|left| matches!(left.try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
     if is_in_use || present(successor.remove_file()).is_err() {
         // Another job writes the same file, or a user has taken the name.
         return Ok(TemporaryName::new(place.sibling(TemporaryName::random("~")?)));
@@ -241,14 +288,19 @@ fn successor<'a>(place: &Place<'a>) -> io::Result<TemporaryName<'a>> {
     Ok(TemporaryName::new(successor))
 }
 
-fn overwrite(place: &Place<'_>, content: &mut dyn Read, permissions: Permissions) -> io::Result<()> {
+fn overwrite(
+    place: &Place<'_>,
+    content: &mut dyn Read,
+    permissions: Permissions,
+) -> io::Result<()> {
     let mut file = place.open(OFlags::WRONLY)?;
     file.set_len(0)?;
     permissions.apply(&file)?;
     io::copy(content, &mut file).map(drop)
 }
 
-/// Hands ACLs, the SELinux label and users' attributes on, where the file system has them. Capabilities end with the content.
+/// Hands ACLs, the SELinux label and users' attributes on, where the file system has them.
+/// Capabilities end with the content.
 fn copy_attributes(old: &Place<'_>, new: &File) {
     // What the directory's default ACL gave it, the old file may not have had.
     let _ = rustix::fs::fremovexattr(new, "system.posix_acl_access");
@@ -256,8 +308,9 @@ fn copy_attributes(old: &Place<'_>, new: &File) {
     let mut names = vec![0u8; XATTR_BYTES_MAX];
     let mut value = vec![0u8; XATTR_BYTES_MAX];
     let len = rustix::fs::flistxattr(&old, &mut names[..]).unwrap_or(0);
-    let is_kept =
-        |name: &&[u8]| name.starts_with(b"user.") || name.starts_with(b"system.") || *name == b"security.selinux";
+    let is_kept = |name: &&[u8]| {
+        name.starts_with(b"user.") || name.starts_with(b"system.") || *name == b"security.selinux"
+    };
     for name in names[..len].split(|byte| *byte == 0).filter(is_kept) {
         if let Ok(len) = rustix::fs::fgetxattr(&old, name, &mut value[..]) {
             let _ = rustix::fs::fsetxattr(new, name, &value[..len], XattrFlags::empty());

@@ -1,15 +1,19 @@
-//! Resolves every path that a function or state uses, so that a local user cannot redirect the minion with a link.
+//! Resolves every path that a function or state uses, so that a local user cannot redirect the
+//! minion with a link.
 //!
-//! The kernel is never asked to follow a symbolic link that a user could have made. A [`Resolver`] opens one name at a time,
-//! relative to the descriptor of its directory, and applies one rule to each link:
+//! The kernel is never asked to follow a symbolic link that a user could have made. A [`Resolver`]
+//! opens one name at a time, relative to the descriptor of its directory, and applies one rule to
+//! each link:
 //!
 //! > A link that another user controls is followed only to something that this user owns.
 //!
-//! A user controls a link if the user owns it, or owns its directory and so can rename it. "Another user" excludes root and the
-//! minion's own user. If the target does not exist, the last directory that does exist takes its place.
+//! A user controls a link if the user owns it, or owns its directory and so can rename it. "Another
+//! user" excludes root and the minion's own user. If the target does not exist, the last directory
+//! that does exist takes its place.
 //!
-//! The result is a [`Place`]: an open directory and a name in it. Its operations never follow a link, so renaming something after
-//! the check cannot redirect them. ADR 52 has the reasons and the limits.
+//! The result is a [`Place`]: an open directory and a name in it. Its operations never follow a
+//! link, so renaming something after the check cannot redirect them. ADR 52 has the reasons and the
+//! limits.
 
 mod place;
 mod temporary;
@@ -29,10 +33,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use walk::Walk;
 
-/// Opens a descriptor that only identifies a file, a directory or a link. It needs no permission on the file and never blocks.
+/// Opens a descriptor that only identifies a file, a directory or a link. It needs no permission on
+/// the file and never blocks.
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// The mode bits that let a group or all users write. An ACL that lets a user write also sets the group's bit.
+/// The mode bits that let a group or all users write. An ACL that lets a user write also sets the
+/// group's bit.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 /// What to do if the last name of a path is a symbolic link.
@@ -44,16 +50,19 @@ pub enum LastLink {
     Keep,
 }
 
-/// Resolves paths below one root directory. Relative paths start there too, and neither links nor `..` lead above it.
+/// Resolves paths below one root directory. Relative paths start there too, and neither links nor
+/// `..` lead above it.
 ///
-/// Every method fails with an [`UnsafePathError`] inside its [`io::Error`] if a link breaks the rule of this module.
+/// Every method fails with an [`UnsafePathError`] inside its [`io::Error`] if a link breaks the
+/// rule of this module.
 #[derive(Debug, Clone, Copy)]
 pub struct Resolver<'a> {
     root: &'a Path,
     also_trusted: Option<u32>,
 }
 
-/// The error for a path that another user could abuse. The message says which part of the path, and what to do.
+/// The error for a path that another user could abuse. The message says which part of the path, and
+/// what to do.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UnsafePathError(String);
@@ -88,14 +97,16 @@ impl<'a> Resolver<'a> {
         Self::below(Path::new("/"))
     }
 
-    /// Also trusts the user `uid`. This is for paths that a program opens with no more than that user's permissions.
+    /// Also trusts the user `uid`. This is for paths that a program opens with no more than that
+    /// user's permissions.
     pub(crate) fn trusting(self, uid: Option<u32>) -> Self {
         Self { also_trusted: uid, ..self }
     }
 
     /// Returns the directory and the name at which `path` ends. The name need not exist.
     ///
-    /// Fails with [`ErrorKind::NotFound`] or [`ErrorKind::NotADirectory`] if there is no such directory.
+    /// Fails with [`ErrorKind::NotFound`] or [`ErrorKind::NotADirectory`] if there is no such
+    /// directory.
     pub fn locate(self, path: &Path, last: LastLink) -> io::Result<Place<'a>> {
         if let Some((parent, name)) = path.parent().zip(path.file_name())
             && let Some(directory) = self.open_without_links(parent, OFlags::DIRECTORY)
@@ -108,16 +119,19 @@ impl<'a> Resolver<'a> {
         Walk::along(self, path, last)?.into_place()
     }
 
-    /// Returns an `O_PATH` descriptor of what is at `path`, which is good for `fstat` and `fstatfs`.
+    /// Returns an `O_PATH` descriptor of what is at `path`, which is good for `fstat` and
+    /// `fstatfs`.
     pub fn handle(self, path: &Path, last: LastLink) -> io::Result<File> {
         let flags = match last {
             LastLink::Follow => OFlags::empty(),
             LastLink::Keep => OFlags::NOFOLLOW,
         };
-        self.open_without_links(path, flags).unwrap_or_else(|| Walk::along(self, path, last)?.into_handle())
+        self.open_without_links(path, flags)
+            .unwrap_or_else(|| Walk::along(self, path, last)?.into_handle())
     }
 
-    /// Returns the absolute path to which `path` leads, without links, `.` and `..`. Names that do not exist are kept.
+    /// Returns the absolute path to which `path` leads, without links, `.` and `..`. Names that do
+    /// not exist are kept.
     pub fn follow(self, path: &Path) -> io::Result<PathBuf> {
         if self.open_without_links(path, OFlags::empty()).is_some() {
             return Ok(absolute(path));
@@ -125,7 +139,8 @@ impl<'a> Resolver<'a> {
         Ok(Walk::along(self, path, LastLink::Follow)?.path())
     }
 
-    /// Does the same as [`Resolver::follow`], but follows the links of all users. The result is for comparing and showing only.
+    /// Does the same as [`Resolver::follow`], but follows the links of all users. The result is for
+    /// comparing and showing only.
     pub(crate) fn follow_unchecked(self, path: &Path) -> PathBuf {
         if self.open_without_links(path, OFlags::empty()).is_some() {
             return absolute(path);
@@ -133,7 +148,8 @@ impl<'a> Resolver<'a> {
         Walk::unchecked(self, path).map_or_else(|_| absolute(path), |walk| walk.path())
     }
 
-    /// Applies the rule to `path` and to every link in the tree below it, for a program that follows them all.
+    /// Applies the rule to `path` and to every link in the tree below it, for a program that
+    /// follows them all.
     pub(crate) fn check_tree(self, path: &Path) -> io::Result<()> {
         let mut pending = vec![self.follow(path)?];
         let mut visited = BTreeSet::new();
@@ -142,7 +158,8 @@ impl<'a> Resolver<'a> {
             if !visited.insert(directory.clone()) {
                 continue;
             }
-            let names = present(self.locate(&directory, LastLink::Follow).and_then(|place| place.list()))?;
+            let names =
+                present(self.locate(&directory, LastLink::Follow).and_then(|place| place.list()))?;
             for name in names.unwrap_or_default() {
                 pending.push(self.follow(&directory.join(name))?);
             }
@@ -157,10 +174,12 @@ impl<'a> Resolver<'a> {
         Ok(Examined { place: present(walk.into_place())?, can_be_redirected })
     }
 
-    /// Fails with an [`UnsafePathError`] that ends in `remedy` if another user can change, replace or create what is at `path`.
+    /// Fails with an [`UnsafePathError`] that ends in `remedy` if another user can change, replace
+    /// or create what is at `path`.
     ///
-    /// A sticky directory such as `/tmp` passes, because other users cannot touch the files that the minion creates in it.
-    /// A minion that is not root only applies the rule for links: its directories are often shared with a group on purpose.
+    /// A sticky directory such as `/tmp` passes, because other users cannot touch the files that
+    /// the minion creates in it. A minion that is not root only applies the rule for links: its
+    /// directories are often shared with a group on purpose.
     pub(crate) fn require_private(self, path: &Path, remedy: &str) -> io::Result<()> {
         let walk = Walk::along(self, path, LastLink::Follow)?;
         match walk.exposure().filter(|_| rustix::process::geteuid().is_root()) {
@@ -169,9 +188,11 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Opens `path` as an `O_PATH` descriptor in one system call. Most paths contain no link, so this keeps state runs fast.
+    /// Opens `path` as an `O_PATH` descriptor in one system call. Most paths contain no link, so
+    /// this keeps state runs fast.
     ///
-    /// Returns `None` if the path needs a [`Walk`]: it contains a link or `..`, or the kernel has no `openat2` (before Linux 5.6).
+    /// Returns `None` if the path needs a [`Walk`]: it contains a link or `..`, or the kernel has
+    /// no `openat2` (before Linux 5.6).
     fn open_without_links(self, path: &Path, flags: OFlags) -> Option<io::Result<File>> {
         if path.components().any(|component| component == Component::ParentDir) {
             return None;
@@ -182,8 +203,11 @@ impl<'a> Resolver<'a> {
         let flags = flags | OFlags::PATH | OFlags::CLOEXEC;
         match rustix::fs::openat2(CWD, &real, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
             Ok(handle) => Some(Ok(handle.into())),
-            // The lookup ended before it met a link. The last two come from a mount whose server is gone.
-            Err(error @ (Errno::NOENT | Errno::NOTDIR | Errno::STALE | Errno::NOTCONN)) => Some(Err(error.into())),
+            // The lookup ended before it met a link. The last two come from a mount whose server is
+            // gone.
+            Err(error @ (Errno::NOENT | Errno::NOTDIR | Errno::STALE | Errno::NOTCONN)) => {
+                Some(Err(error.into()))
+            }
             Err(_) => None,
         }
     }
@@ -192,9 +216,11 @@ impl<'a> Resolver<'a> {
         uid == 0 || Some(uid) == self.also_trusted || uid == rustix::process::geteuid().as_raw()
     }
 
-    /// Returns whether the kernel keeps users from making hard links to files that they cannot write.
+    /// Returns whether the kernel keeps users from making hard links to files that they cannot
+    /// write.
     fn protects_hard_links(self) -> bool {
-        fs::read(self.root.join("proc/sys/fs/protected_hardlinks")).is_ok_and(|value| value.starts_with(b"1"))
+        fs::read(self.root.join("proc/sys/fs/protected_hardlinks"))
+            .is_ok_and(|value| value.starts_with(b"1"))
     }
 
     /// Returns "user NAME" for a message, or "uid NUMBER" for a user that is not in `/etc/passwd`.
@@ -202,21 +228,25 @@ impl<'a> Resolver<'a> {
         let users = fs::read_to_string(self.root.join("etc/passwd")).unwrap_or_default();
         let number = uid.to_string();
         let row = users.lines().find(|row| row.split(':').nth(2) == Some(&number));
-        row.and_then(|row| row.split(':').next()).map_or_else(|| format!("uid {uid}"), |name| format!("user {name}"))
+        row.and_then(|row| row.split(':').next())
+            .map_or_else(|| format!("uid {uid}"), |name| format!("user {name}"))
     }
 }
 
 /// Turns the errors for "there is no such file" into `None`.
 pub(crate) fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
         other => other.map(Some),
     }
 }
 
 /// Returns the components of `path` other than `/` and `.`.
 fn names(path: &Path) -> impl Iterator<Item = Component<'_>> {
-    path.components().filter(|component| !matches!(component, Component::RootDir | Component::CurDir))
+    path.components()
+        .filter(|component| !matches!(component, Component::RootDir | Component::CurDir))
 }
 
 fn absolute(path: &Path) -> PathBuf {

@@ -1,6 +1,6 @@
 //! A name in an open directory, and the operations on it. None of them follows a symbolic link.
 
-use super::{HANDLE, UnsafePathError, Resolver, is_writable_by_others};
+use super::{HANDLE, Resolver, UnsafePathError, is_writable_by_others};
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, Timestamps, openat, unlinkat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -22,7 +22,12 @@ pub struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    pub(super) fn new(resolver: Resolver<'a>, directory: File, name: OsString, path: PathBuf) -> Self {
+    pub(super) fn new(
+        resolver: Resolver<'a>,
+        directory: File,
+        name: OsString,
+        path: PathBuf,
+    ) -> Self {
         Self { resolver, directory: Arc::new(directory), name, path }
     }
 
@@ -39,7 +44,8 @@ impl<'a> Place<'a> {
 
     /// Returns the place of `name` in the directory that is at this place.
     pub fn child(&self, name: &OsStr) -> io::Result<Self> {
-        let directory = openat(&self.directory, &self.name, HANDLE | OFlags::DIRECTORY, Mode::empty())?;
+        let directory =
+            openat(&self.directory, &self.name, HANDLE | OFlags::DIRECTORY, Mode::empty())?;
         Ok(Self::new(self.resolver, directory.into(), name.into(), self.path.join(name)))
     }
 
@@ -68,10 +74,12 @@ impl<'a> Place<'a> {
         Ok(names)
     }
 
-    /// Opens the file at this place without blocking. With `O_CREAT`, a new file is readable by the minion only.
+    /// Opens the file at this place without blocking. With `O_CREAT`, a new file is readable by the
+    /// minion only.
     ///
-    /// Fails on a symbolic link, and with an [`UnsafePathError`] on a hard link that another user could have made. `flags` must not
-    /// contain `O_TRUNC`, which would take effect before that check.
+    /// Fails on a symbolic link, and with an [`UnsafePathError`] on a hard link that another user
+    /// could have made. `flags` must not contain `O_TRUNC`, which would take effect before that
+    /// check.
     pub fn open(&self, flags: OFlags) -> io::Result<File> {
         let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let file = File::from(openat(&self.directory, &self.name, flags, Mode::RUSR | Mode::WUSR)?);
@@ -81,7 +89,8 @@ impl<'a> Place<'a> {
         Ok(file)
     }
 
-    /// Returns an `O_PATH` descriptor of what is at this place, which may be a symbolic link. Refuses hard links as `open` does.
+    /// Returns an `O_PATH` descriptor of what is at this place, which may be a symbolic link.
+    /// Refuses hard links as `open` does.
     pub fn handle(&self) -> io::Result<File> {
         self.open(OFlags::PATH)
     }
@@ -99,12 +108,23 @@ impl<'a> Place<'a> {
     /// Creates a hard link to what is at `source`.
     pub fn create_hard_link(&self, source: &Place<'_>) -> io::Result<()> {
         source.handle()?;
-        Ok(rustix::fs::linkat(&source.directory, &source.name, &self.directory, &self.name, AtFlags::empty())?)
+        Ok(rustix::fs::linkat(
+            &source.directory,
+            &source.name,
+            &self.directory,
+            &self.name,
+            AtFlags::empty(),
+        )?)
     }
 
     /// Moves what is at this place to `destination`, as rename(2) does.
     pub fn rename(&self, destination: &Place<'_>) -> io::Result<()> {
-        Ok(rustix::fs::renameat(&self.directory, &self.name, &destination.directory, &destination.name)?)
+        Ok(rustix::fs::renameat(
+            &self.directory,
+            &self.name,
+            &destination.directory,
+            &destination.name,
+        )?)
     }
 
     /// Sets the times of access and modification.
@@ -147,16 +167,22 @@ impl<'a> Place<'a> {
         Ok(())
     }
 
-    /// Returns a path to this place through the directory's descriptor, valid while this place lives. It needs `/proc`.
+    /// Returns a path to this place through the directory's descriptor, valid while this place
+    /// lives. It needs `/proc`.
     ///
-    /// This is for system calls and programs that take no descriptor. They must not follow a link at the last name.
+    /// This is for system calls and programs that take no descriptor. They must not follow a link
+    /// at the last name.
     pub fn pinned_path(&self) -> PathBuf {
         pinned_path(&self.directory).join(&self.name)
     }
 
-    /// Returns whether this place is certain to hold something other than a symbolic link, or nothing.
+    /// Returns whether this place is certain to hold something other than a symbolic link, or
+    /// nothing.
     pub(super) fn holds_no_link(&self) -> bool {
-        matches!(rustix::fs::readlinkat(&self.directory, &self.name, Vec::new()), Err(Errno::INVAL | Errno::NOENT))
+        matches!(
+            rustix::fs::readlinkat(&self.directory, &self.name, Vec::new()),
+            Err(Errno::INVAL | Errno::NOENT)
+        )
     }
 
     fn children(&self) -> io::Result<Vec<Self>> {
@@ -165,9 +191,11 @@ impl<'a> Place<'a> {
         Ok(inside.list()?.into_iter().map(child).collect())
     }
 
-    /// Refuses `file` if another user could have linked it into this directory without having access to it.
+    /// Refuses `file` if another user could have linked it into this directory without having
+    /// access to it.
     ///
-    /// A hard link does not record who made it. With `fs.protected_hardlinks`, the kernel has already applied a rule of its own.
+    /// A hard link does not record who made it. With `fs.protected_hardlinks`, the kernel has
+    /// already applied a rule of its own.
     fn check_hard_links(&self, file: &File) -> io::Result<()> {
         let directory = self.directory.metadata()?;
         let is_shared = is_writable_by_others(&directory);
@@ -176,11 +204,15 @@ impl<'a> Place<'a> {
         }
 
         let opened = file.metadata()?;
-        if opened.is_dir() || (!is_shared && opened.uid() == directory.uid()) || self.resolver.protects_hard_links() {
+        if opened.is_dir()
+            || (!is_shared && opened.uid() == directory.uid())
+            || self.resolver.protects_hard_links()
+        {
             return Ok(());
         }
 
-        // The name is looked up again, because the user could have removed the link to lower the count.
+        // The name is looked up again, because the user could have removed the link to lower the
+        // count.
         let named = self.metadata()?;
         if named.nlink() == 1 && (named.dev(), named.ino()) == (opened.dev(), opened.ino()) {
             return Ok(());
@@ -194,7 +226,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Returns the path in `/proc` by which this process, and a program that runs as the same user, reaches `file`.
+/// Returns the path in `/proc` by which this process, and a program that runs as the same user,
+/// reaches `file`.
 pub(crate) fn pinned_path(file: impl AsFd) -> PathBuf {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_fd().as_raw_fd()).into()
 }

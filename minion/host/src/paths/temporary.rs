@@ -1,4 +1,5 @@
-//! Temporary files in a directory that a job names. They are created and removed through the directory's descriptor.
+//! Temporary files in a directory that a job names. They are created and removed through the
+//! directory's descriptor.
 
 use super::{LastLink, Place, Resolver, is_writable_by_others};
 use rustix::fs::OFlags;
@@ -15,7 +16,8 @@ pub(crate) struct TemporaryName<'a> {
     is_kept: bool,
 }
 
-/// A file that a program will open by name, and that no other user can replace until then. It is removed when this is dropped.
+/// A file that a program will open by name, and that no other user can replace until then. It is
+/// removed when this is dropped.
 #[derive(Debug)]
 pub struct TemporaryFile {
     name: TemporaryName<'static>,
@@ -31,7 +33,12 @@ impl<'a> TemporaryName<'a> {
     /// Returns a name that begins with `.saltern-`, ends with `suffix`, and cannot be guessed.
     pub(crate) fn random(suffix: &str) -> io::Result<OsString> {
         let mut builder = tempfile::Builder::new();
-        let (_, path) = builder.prefix(".saltern-").rand_bytes(16).suffix(suffix).make_in("/", |_| Ok(()))?.keep()?;
+        let (_, path) = builder
+            .prefix(".saltern-")
+            .rand_bytes(16)
+            .suffix(suffix)
+            .make_in("/", |_| Ok(()))?
+            .keep()?;
         match path.strip_prefix("/") {
             Ok(name) if !suffix.contains('/') => Ok(name.into()),
             _ => Err(io::Error::other(format!("the suffix {suffix:?} contains a slash"))),
@@ -55,19 +62,28 @@ impl Drop for TemporaryName<'_> {
 }
 
 impl TemporaryFile {
-    /// Creates an empty file in `directory`, a path of this machine, and returns it with a descriptor for writing.
+    /// Creates an empty file in `directory`, a path of this machine, and returns it with a
+    /// descriptor for writing.
     ///
-    /// `reader` is the user of the program, and `owner` the user to whom the caller will give the file. `None` is the minion's user.
-    /// Fails with an [`UnsafePathError`](super::Refusal) if the minion is root and any other user can write to the directory
-    /// or to one above it.
-    pub fn create(directory: &Path, suffix: &str, reader: Option<u32>, owner: Option<u32>) -> io::Result<(Self, File)> {
+    /// `reader` is the user of the program, and `owner` the user to whom the caller will give the
+    /// file. `None` is the minion's user. Fails with an [`UnsafePathError`](super::Refusal) if the
+    /// minion is root and any other user can write to the directory or to one above it.
+    pub fn create(
+        directory: &Path,
+        suffix: &str,
+        reader: Option<u32>,
+        owner: Option<u32>,
+    ) -> io::Result<(Self, File)> {
         let for_reader = Resolver::machine().trusting(reader);
-        for_reader.require_private(directory, "Choose another directory, or set runas to that user")?;
+        for_reader
+            .require_private(directory, "Choose another directory, or set runas to that user")?;
         let mut parent = Resolver::machine().locate(directory, LastLink::Follow)?;
 
         // In a sticky directory, the owner of a file can replace it.
         let mut own_directory = None;
-        if owner.is_some_and(|uid| !for_reader.trusts(uid)) && is_writable_by_others(&parent.metadata()?) {
+        if owner.is_some_and(|uid| !for_reader.trusts(uid))
+            && is_writable_by_others(&parent.metadata()?)
+        {
             parent = parent.child(&TemporaryName::random("")?)?;
             parent.create_directory()?;
             own_directory = Some(TemporaryName::new(parent.clone()));

@@ -1,6 +1,8 @@
 //! Follows a path one name at a time through descriptors, and applies the rule for links.
 
-use super::{HANDLE, LastLink, Place, UnsafePathError, Resolver, is_sticky_directory, is_writable_by_others};
+use super::{
+    HANDLE, LastLink, Place, Resolver, UnsafePathError, is_sticky_directory, is_writable_by_others,
+};
 use rustix::fs::{FsWord, Mode, OFlags, PROC_SUPER_MAGIC, openat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -20,17 +22,20 @@ const SYSFS_MAGIC: FsWord = 0x6265_6572;
 pub(super) struct Walk<'a> {
     resolver: Resolver<'a>,
     root: Step,
-    /// What exists of the path so far, below the root. `..` removes a step and does not ask the kernel.
+    /// What exists of the path so far, below the root. `..` removes a step and does not ask the
+    /// kernel.
     steps: Vec<Step>,
     /// The names after the last step, which do not exist.
     missing: Vec<OsString>,
     links_followed: usize,
     applies_rule: bool,
-    /// Whether the target of a user's link is being resolved. That link is judged by where its target ends.
+    /// Whether the target of a user's link is being resolved. That link is judged by where its
+    /// target ends.
     is_inside_user_link: bool,
     /// The path of the first user's link that was followed.
     first_user_link: Option<PathBuf>,
-    /// The first directory on the way in which another user can replace the next name, with its owner if that is the user.
+    /// The first directory on the way in which another user can replace the next name, with its
+    /// owner if that is the user.
     exposed: Option<(PathBuf, Option<u32>)>,
 }
 
@@ -84,13 +89,15 @@ impl<'a> Walk<'a> {
         self.exposed.is_some()
     }
 
-    /// Says who else can change the way or what it ends at, as in "user ada can change /srv/app". `None` if no other user can.
+    /// Says who else can change the way or what it ends at, as in "user ada can change /srv/app".
+    /// `None` if no other user can.
     pub(super) fn exposure(mut self) -> Option<String> {
         if self.missing.is_empty() {
             self.note_exposure(true);
         }
         let (path, owner) = self.exposed?;
-        let who = owner.map_or_else(|| "other users".into(), |uid| self.resolver.describe_user(uid));
+        let who =
+            owner.map_or_else(|| "other users".into(), |uid| self.resolver.describe_user(uid));
         Some(format!("{who} can change {path:?}"))
     }
 
@@ -112,7 +119,11 @@ impl<'a> Walk<'a> {
     }
 
     fn at_root(resolver: Resolver<'a>) -> io::Result<Self> {
-        let root = rustix::fs::open(resolver.root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        let root = rustix::fs::open(
+            resolver.root,
+            OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?;
         Ok(Self {
             resolver,
             root: Step::new(OsStr::new("/"), root.into())?,
@@ -137,7 +148,9 @@ impl<'a> Walk<'a> {
                 Component::RootDir => self.steps.clear(),
                 Component::CurDir | Component::Prefix(_) => {}
                 Component::ParentDir => self.ascend()?,
-                Component::Normal(name) => self.enter(name, components.peek().is_none().then_some(last))?,
+                Component::Normal(name) => {
+                    self.enter(name, components.peek().is_none().then_some(last))?
+                }
             }
         }
         Ok(())
@@ -161,7 +174,9 @@ impl<'a> Walk<'a> {
         }
 
         let step = self.look_up(name)?;
-        self.note_exposure(step.as_ref().is_some_and(|step| self.untrusted_owner(&step.metadata).is_none()));
+        self.note_exposure(
+            step.as_ref().is_some_and(|step| self.untrusted_owner(&step.metadata).is_none()),
+        );
 
         match step {
             None => self.missing.push(name.into()),
@@ -193,7 +208,8 @@ impl<'a> Walk<'a> {
             return Err(Errno::LOOP.into());
         }
 
-        // The target is read through the descriptor, so it belongs to the link whose owner is judged.
+        // The target is read through the descriptor, so it belongs to the link whose owner is
+        // judged.
         let target = rustix::fs::readlinkat(&link.handle, "", Vec::new())?;
         let target = PathBuf::from(OsString::from_vec(target.into_bytes()));
         let user_link = self.as_user_link(link, &target);
@@ -206,8 +222,14 @@ impl<'a> Walk<'a> {
         let was_inside = self.is_inside_user_link;
         self.is_inside_user_link |= user_link.is_some();
         if !is_last && self.is_in_proc() {
-            // A link such as /proc/1/root leads into another mount namespace, where only the kernel can follow it.
-            let handle = openat(&self.current().handle, &link.name, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+            // A link such as /proc/1/root leads into another mount namespace, where only the kernel
+            // can follow it.
+            let handle = openat(
+                &self.current().handle,
+                &link.name,
+                OFlags::PATH | OFlags::CLOEXEC,
+                Mode::empty(),
+            )?;
             self.steps.push(Step::new(&link.name, handle.into())?);
         } else {
             self.descend(&target, LastLink::Follow)?;
@@ -219,11 +241,13 @@ impl<'a> Walk<'a> {
 
     /// Fails if a user's link has led to `link` in `/proc`.
     ///
-    /// `/proc/PID/cwd` can lead into that user's mount namespace, where any file of root's may be mounted in the user's directory.
+    /// `/proc/PID/cwd` can lead into that user's mount namespace, where any file of root's may be
+    /// mounted in the user's directory.
     fn refuse_proc_behind_user_link(&self, link: &Step) -> io::Result<()> {
         match &self.first_user_link {
             Some(first) if self.is_on(PROC_SUPER_MAGIC) => Err(UnsafePathError::error(format!(
-                "{first:?} is a symbolic link that another user controls, and it leads through the kernel's link {:?}. \
+                "{first:?} is a symbolic link that another user controls, \
+                 and it leads through the kernel's link {:?}. \
                  Remove the link, or use the path of its target",
                 self.path().join(&link.name),
             ))),
@@ -239,17 +263,26 @@ impl<'a> Walk<'a> {
             return None;
         }
 
-        // In a user namespace, the kernel's own links (/proc/self and all of /sys) seem to belong to the overflow user.
+        // In a user namespace, the kernel's own links (/proc/self and all of /sys) seem to belong
+        // to the overflow user.
         if self.is_on(SYSFS_MAGIC) || (self.steps.len() == 1 && self.is_on(PROC_SUPER_MAGIC)) {
             return None;
         }
-        Some(UserLink { path: self.path().join(&link.name), target: target.into(), owner, directory_owner })
+        Some(UserLink {
+            path: self.path().join(&link.name),
+            target: target.into(),
+            owner,
+            directory_owner,
+        })
     }
 
-    /// Applies the rule: each user who controls `link` has to own the place that the walk has reached.
+    /// Applies the rule: each user who controls `link` has to own the place that the walk has
+    /// reached.
     fn arrive_by(&mut self, link: UserLink) -> io::Result<()> {
         let target_owner = self.current().metadata.uid();
-        for (controller, relation) in [(link.owner, "that belongs to"), (link.directory_owner, "in a directory of")] {
+        for (controller, relation) in
+            [(link.owner, "that belongs to"), (link.directory_owner, "in a directory of")]
+        {
             if let Some(uid) = controller.filter(|uid| *uid != target_owner) {
                 return Err(UnsafePathError::error(format!(
                     "{:?} is a symbolic link to {:?} {relation} {}, who does not own the target. \
@@ -267,22 +300,26 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Remembers the current step if another user can change it. In a sticky directory, an entry of a trusted user is safe.
+    /// Remembers the current step if another user can change it. In a sticky directory, an entry of
+    /// a trusted user is safe.
     fn note_exposure(&mut self, is_entry_trusted: bool) {
         if self.exposed.is_some() {
             return;
         }
         let metadata = &self.current().metadata;
         let owner = self.untrusted_owner(metadata);
-        let is_shared = is_writable_by_others(metadata) && !(is_sticky_directory(metadata) && is_entry_trusted);
+        let is_shared =
+            is_writable_by_others(metadata) && !(is_sticky_directory(metadata) && is_entry_trusted);
         if owner.is_some() || is_shared {
             self.exposed = Some((self.path(), owner));
         }
     }
 
-    /// Returns the owner unless it is trusted. The owner of `/` is: a user namespace may show the real root under another uid.
+    /// Returns the owner unless it is trusted. The owner of `/` is: a user namespace may show the
+    /// real root under another uid.
     fn untrusted_owner(&self, metadata: &Metadata) -> Option<u32> {
-        Some(metadata.uid()).filter(|uid| *uid != self.root.metadata.uid() && !self.resolver.trusts(*uid))
+        Some(metadata.uid())
+            .filter(|uid| *uid != self.root.metadata.uid() && !self.resolver.trusts(*uid))
     }
 
     fn is_in_proc(&self) -> bool {

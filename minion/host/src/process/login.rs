@@ -1,11 +1,13 @@
-//! What a command finds when it starts: user, directory, mask and environment of a login, and nothing of the agent's own.
+//! What a command finds when it starts: user, directory, mask and environment of a login, and
+//! nothing of the agent's own.
 //!
 //! ```text
 //!   [runuser -u USER -g GROUP --] sh -c 'cd …; umask …; export …; exec "$@"' sh DIR PROGRAM…
 //! ```
 //!
-//! `runuser` of util-linux changes the user, with the groups and the PAM limits of a login. Directory and variables take effect behind it:
-//! the user enters the directory with its own rights, and no `PATH` or `LD_PRELOAD` steers a program that is still root. No value of a
+//! `runuser` of util-linux changes the user, with the groups and the PAM limits of a login.
+//! Directory and variables take effect behind it: the user enters the directory with its own
+//! rights, and no `PATH` or `LD_PRELOAD` steers a program that is still root. No value of a
 //! variable stands on a command line.
 
 use super::Program;
@@ -20,10 +22,11 @@ use tokio::process::Command;
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// What Salt sets to `C`, so that output can be parsed.
-const LOCALE: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION LC_MEASUREMENT LC_MESSAGES LC_MONETARY \
-                      LC_NAME LC_NUMERIC LC_PAPER LC_TELEPHONE LC_TIME";
+const LOCALE: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION LC_MEASUREMENT \
+                      LC_MESSAGES LC_MONETARY LC_NAME LC_NUMERIC LC_PAPER LC_TELEPHONE LC_TIME";
 
-/// The minion's variable that lists, with commas, which of its other variables commands get too: a container's proxy, for instance.
+/// The minion's variable that lists, with commas, which of its other variables commands get too: a
+/// container's proxy, for instance.
 const PASS_VARIABLE: &str = "SALTERN_PASS_ENVIRONMENT";
 
 /// The surroundings of one command.
@@ -61,7 +64,12 @@ impl Login {
                 )));
             }
             // Containers often run as a number without a name.
-            (None, None) => User { name: uid.clone(), uid: uid.clone(), home: "/".into(), shell: "/bin/sh".into() },
+            (None, None) => User {
+                name: uid.clone(),
+                uid: uid.clone(),
+                home: "/".into(),
+                shell: "/bin/sh".into(),
+            },
         };
         let mut switch = Vec::new();
         if group.is_some() || user.uid != uid || (runas.is_some() && own.is_root()) {
@@ -70,7 +78,9 @@ impl Login {
                 // With --group alone the user would lose its other groups.
                 let others = output_of("id", &["-Gnz", "--", &user.name]).await;
                 switch.push(format!("--group={group}"));
-                switch.extend(others.split_terminator('\0').map(|other| format!("--supp-group={other}")));
+                switch.extend(
+                    others.split_terminator('\0').map(|other| format!("--supp-group={other}")),
+                );
             }
             switch.push("--".into());
         }
@@ -78,10 +88,15 @@ impl Login {
         let dir = Path::new(home).join(program.cwd.as_deref().unwrap_or_default());
         let mask = program.umask.as_deref().unwrap_or("022");
         let umask = u32::from_str_radix(mask, 8).ok().filter(|bits| *bits <= 0o777);
-        let umask = umask.ok_or_else(|| ArgumentError(format!("umask has to be octal, such as 027, not {mask:?}")))?;
+        let umask = umask.ok_or_else(|| {
+            ArgumentError(format!("umask has to be octal, such as 027, not {mask:?}"))
+        })?;
         let asked = program.env.clone();
         if let Some((name, _)) = asked.iter().find(|(name, _)| !is_variable(name)) {
-            return Err(ArgumentError(format!("{name:?} is no name of a variable: use letters, digits and _")).into());
+            return Err(ArgumentError(format!(
+                "{name:?} is no name of a variable: use letters, digits and _"
+            ))
+            .into());
         }
         let uid = user.uid.parse().ok().filter(|_| !switch.is_empty());
         let mut variables = if program.clean_env { Vec::new() } else { user.environment() };
@@ -95,14 +110,28 @@ impl Login {
         let export = |name: String| format!("export \"${name}\"; unset {name}; ");
         let exports: String = (0..self.variables.len()).map(carrier).map(export).collect();
         let enter = if checked.directory.is_some() { "" } else { "cd \"$1\" || exit; " };
-        let script = format!("{enter}shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"", self.umask);
-        let words = [&self.switch[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()]].concat();
+        let script =
+            format!("{enter}shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"", self.umask);
+        let words =
+            [&self.switch[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()]].concat();
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).arg(&self.dir).args(&checked.words).current_dir("/").env_clear().env("PATH", PATH);
+        command
+            .args(&words[1..])
+            .arg(&self.dir)
+            .args(&checked.words)
+            .current_dir("/")
+            .env_clear()
+            .env("PATH", PATH);
         if let Some(directory) = &checked.directory {
-            command.current_dir(format!("/proc/self/fd/{}", directory.as_raw_fd())).env("PWD", &self.dir);
+            command
+                .current_dir(format!("/proc/self/fd/{}", directory.as_raw_fd()))
+                .env("PWD", &self.dir);
         }
-        command.envs((0..).map(carrier).zip(self.variables.iter().map(|(name, value)| format!("{name}={value}"))));
+        command.envs(
+            (0..)
+                .map(carrier)
+                .zip(self.variables.iter().map(|(name, value)| format!("{name}={value}"))),
+        );
         command
     }
 }
@@ -123,26 +152,36 @@ impl User {
             Some(row) => row.to_owned(),
             None => output_of("getent", &["passwd", "--", user]).await,
         };
-        let [name, _, uid, _, _, home, shell] = row.lines().next()?.split(':').collect::<Vec<_>>()[..] else {
+        let [name, _, uid, _, _, home, shell] =
+            row.lines().next()?.split(':').collect::<Vec<_>>()[..]
+        else {
             return None;
         };
         Some(Self { name: name.into(), uid: uid.into(), home: home.into(), shell: shell.into() })
     }
 
     fn environment(self) -> Vec<(String, String)> {
-        let mut variables = variables_in(&std::fs::read_to_string("/etc/environment").unwrap_or_default());
+        let mut variables =
+            variables_in(&std::fs::read_to_string("/etc/environment").unwrap_or_default());
         let passed = std::env::var(PASS_VARIABLE).unwrap_or_default();
         let passed = list_items(&passed).filter(|name| is_variable(name));
         variables.extend(passed.filter_map(|name| Some((name.into(), std::env::var(name).ok()?))));
-        let own = [("HOME", self.home), ("SHELL", self.shell), ("USER", self.name.clone()), ("LOGNAME", self.name)];
+        let own = [
+            ("HOME", self.home),
+            ("SHELL", self.shell),
+            ("USER", self.name.clone()),
+            ("LOGNAME", self.name),
+        ];
         variables.extend(own.map(|(name, value)| (name.into(), value)));
         variables
     }
 }
 
-/// Reads `/etc/environment` as pam_env(8) does, without `LC_ALL`, which would win over the locale C.
+/// Reads `/etc/environment` as pam_env(8) does, without `LC_ALL`, which would win over the locale
+/// C.
 fn variables_in(text: &str) -> Vec<(String, String)> {
-    let pairs = text.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
+    let pairs =
+        text.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
     let pairs = pairs.filter(|(name, _)| is_variable(name) && *name != "LC_ALL");
     pairs.map(|(name, value)| (name.into(), value.trim_matches(['"', '\'']).into())).collect()
 }
@@ -158,7 +197,11 @@ mod tests {
 
     #[test]
     fn the_hosts_variables_are_read_as_a_login_reads_them() {
-        let read = variables_in("# a=1\nexport https_proxy=\"http://p:3128\"\nLC_ALL=de_DE\n\nA=b=c\n");
-        assert_eq!(read, [("https_proxy".into(), "http://p:3128".into()), ("A".into(), "b=c".into())]);
+        let read =
+            variables_in("# a=1\nexport https_proxy=\"http://p:3128\"\nLC_ALL=de_DE\n\nA=b=c\n");
+        assert_eq!(
+            read,
+            [("https_proxy".into(), "http://p:3128".into()), ("A".into(), "b=c".into())]
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Programs of the host, each in a process group of its own.
 //!
-//! **Invariants.** What a program leaves running when it ends by itself lives on, as under Salt. A program that runs out of time,
-//! or whose call is dropped, takes its process group along.
+//! **Invariants.** What a program leaves running when it ends by itself lives on, as under Salt. A
+//! program that runs out of time, or whose call is dropped, takes its process group along.
 
 mod login;
 mod output;
@@ -37,7 +37,9 @@ pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionEr
     let (reader, stdout) = open_pipe(&login)?;
     let mut readers = vec![reader];
     let stderr = if program.merges_output {
-        stdout.try_clone().map_err(|error| FunctionError::Failed(format!("no pipe for the command: {error}")))?
+        stdout
+            .try_clone()
+            .map_err(|error| FunctionError::Failed(format!("no pipe for the command: {error}")))?
     } else {
         let (reader, stderr) = open_pipe(&login)?;
         readers.push(reader);
@@ -47,7 +49,8 @@ pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionEr
     Ok(checked.restore_names(execute(program, &mark, command, readers).await?))
 }
 
-/// Starts `program` without its output, and returns its pid. It must have no pinned arguments, which end with this call.
+/// Starts `program` without its output, and returns its pid. It must have no pinned arguments,
+/// which end with this call.
 pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, FunctionError> {
     let login = Login::read(program).await?;
     let checked = CheckedPaths::of(program, &login)?;
@@ -95,19 +98,25 @@ async fn execute(
     readers: Vec<pipe::Receiver>,
 ) -> Result<Ran, FunctionError> {
     let mut child = command.spawn().map_err(|error| program.failed_to_start(&error))?;
-    // The writing ends of the pipes live in the command: while one is open here, no reader sees the end.
+    // The writing ends of the pipes live in the command: while one is open here, no reader sees the
+    // end.
     drop(command);
     let pid = child.id().unwrap_or(0);
     let mut group = Group(i32::try_from(pid).ok().and_then(Pid::from_raw));
-    let mut outputs: Vec<Output> = readers.iter().map(|_| Output::new(program.output_bytes_max)).collect();
+    let mut outputs: Vec<Output> =
+        readers.iter().map(|_| Output::new(program.output_bytes_max)).collect();
     let stdin = child.stdin.take();
     let mut timed_out = None;
     let status = {
         let reading = futures::future::join_all(
-            readers.into_iter().zip(outputs.iter_mut()).map(|(reader, output)| drain(reader, output)),
+            readers
+                .into_iter()
+                .zip(outputs.iter_mut())
+                .map(|(reader, output)| drain(reader, output)),
         );
         let work = async {
-            let (status, _, ()) = tokio::join!(child.wait(), reading, write(stdin, program.stdin.as_deref()));
+            let (status, _, ()) =
+                tokio::join!(child.wait(), reading, write(stdin, program.stdin.as_deref()));
             status
         };
         tokio::pin!(work);
@@ -122,7 +131,8 @@ async fn execute(
                     group.signal(Signal::KILL);
                     match obeyed {
                         Ok(status) => status,
-                        // A process that left the group may hold a pipe: what it writes is not waited for.
+                        // A process that left the group may hold a pipe: what it writes is not
+                        // waited for.
                         Err(_) => match tokio::time::timeout(GRACE, &mut work).await {
                             Ok(status) => status,
                             Err(_) => Ok(std::process::ExitStatus::from_raw(Signal::KILL.as_raw())),
@@ -132,10 +142,12 @@ async fn execute(
             },
         }
     };
-    let status = status.map_err(|error| FunctionError::Failed(format!("waiting for pid {pid} failed: {error}")))?;
+    let status = status
+        .map_err(|error| FunctionError::Failed(format!("waiting for pid {pid} failed: {error}")))?;
     group.0 = None;
-    let timed_out =
-        timed_out.map(|limit| format!("Timed out after {} seconds. {}", limit.as_secs_f64(), remains::end_own(mark)));
+    let timed_out = timed_out.map(|limit| {
+        format!("Timed out after {} seconds. {}", limit.as_secs_f64(), remains::end_own(mark))
+    });
     let mut outputs: Vec<String> = outputs.into_iter().map(Output::into_text).collect();
     let mut retcode = status.code().or(status.signal().map(|signal| -signal)).unwrap_or(1);
     if let (Some(note), Some(last)) = (&timed_out, outputs.last_mut()) {
@@ -145,7 +157,14 @@ async fn execute(
     let mut outputs = outputs.into_iter();
     let stdout = outputs.next().unwrap_or_default();
     let stderr = outputs.next().unwrap_or_default();
-    Ok(Ran { program: program.name().to_owned(), pid, retcode, timed_out: timed_out.is_some(), stdout, stderr })
+    Ok(Ran {
+        program: program.name().to_owned(),
+        pid,
+        retcode,
+        timed_out: timed_out.is_some(),
+        stdout,
+        stderr,
+    })
 }
 
 /// Reads to the end. An error of the pipe is its end.
@@ -159,7 +178,8 @@ async fn drain(mut reader: impl AsyncRead + Unpin, output: &mut Output) {
     }
 }
 
-/// Feeds the command's standard input and closes it. A command that does not want it all is no error.
+/// Feeds the command's standard input and closes it. A command that does not want it all is no
+/// error.
 async fn write(stdin: Option<ChildStdin>, text: Option<&str>) {
     if let (Some(mut stdin), Some(text)) = (stdin, text) {
         let _ = stdin.write_all(text.as_bytes()).await;
@@ -168,9 +188,11 @@ async fn write(stdin: Option<ChildStdin>, text: Option<&str>) {
 
 /// A pipe: its reading end for us, its writing end for the command.
 fn open_pipe(login: &Login) -> Result<(pipe::Receiver, std::io::PipeWriter), FunctionError> {
-    let failed = |error: std::io::Error| FunctionError::Failed(format!("no pipe for the command: {error}"));
+    let failed =
+        |error: std::io::Error| FunctionError::Failed(format!("no pipe for the command: {error}"));
     let (reader, writer) = std::io::pipe().map_err(failed)?;
-    // Only its owner can open it anew, as `>/dev/stderr` does. A minion that may not give it away cannot change the user either.
+    // Only its owner can open it anew, as `>/dev/stderr` does. A minion that may not give it away
+    // cannot change the user either.
     let _ = std::os::unix::fs::fchown(&writer, login.uid, None);
     Ok((pipe::Receiver::from_owned_fd(reader.into()).map_err(failed)?, writer))
 }

@@ -1,4 +1,5 @@
-//! A bounded record of what a command wrote: its beginning and its end, and how much was cut between.
+//! A bounded record of what a command wrote: its beginning and its end, and how much was cut
+//! between.
 
 use std::collections::VecDeque;
 
@@ -33,7 +34,8 @@ impl Output {
         self.tail.extend(rest);
     }
 
-    /// The text, without its last line break, as Salt returns it. Bytes that are no UTF-8 become replacement characters.
+    /// The text, without its last line break, as Salt returns it. Bytes that are no UTF-8 become
+    /// replacement characters.
     pub(crate) fn into_text(self) -> String {
         let tail: Vec<u8> = self.tail.into();
         let mut text = if self.cut == 0 {
@@ -41,9 +43,11 @@ impl Output {
             bytes.extend_from_slice(&tail);
             String::from_utf8_lossy(&bytes).into_owned()
         } else {
-            // Secrets are masked line by line, and a piece of one would not be found. Only an overlong line is cut in two.
+            // Secrets are masked line by line, and a piece of one would not be found. Only an
+            // overlong line is cut in two.
             let piece = |at: Option<usize>| at.filter(|bytes| *bytes < self.half / 2);
-            let end = self.head.len() - piece(self.head.iter().rev().position(|byte| *byte == b'\n')).unwrap_or(0);
+            let end = self.head.len()
+                - piece(self.head.iter().rev().position(|byte| *byte == b'\n')).unwrap_or(0);
             let start = piece(tail.iter().position(|byte| *byte == b'\n')).map_or(0, |at| at + 1);
             format!(
                 "{}\n[… {} bytes were cut here: output_bytes_max is {} …]\n{}",

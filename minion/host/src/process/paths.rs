@@ -1,8 +1,9 @@
 //! Applies the rule of [`crate::paths`] to the paths that a program is given.
 //!
-//! Every declared path is checked just before the program starts. If another user could redirect it afterwards, and the program
-//! runs as the minion's user, the program gets `/proc/PID/fd/N` instead: the path is *pinned* to the file that was checked.
-//! A program that runs as another user cannot open such a path. It gets the name, and the kernel limits it to that user's permissions.
+//! Every declared path is checked just before the program starts. If another user could redirect it
+//! afterwards, and the program runs as the minion's user, the program gets `/proc/PID/fd/N`
+//! instead: the path is *pinned* to the file that was checked. A program that runs as another user
+//! cannot open such a path. It gets the name, and the kernel limits it to that user's permissions.
 
 use super::login::{Login, PATH};
 use super::{Program, Ran};
@@ -14,14 +15,16 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-const RUN_AS_OWNER: &str = "Root does not run such a file: set runas or user, or make root its only writer";
+const RUN_AS_OWNER: &str =
+    "Root does not run such a file: set runas or user, or make root its only writer";
 
 /// How a program uses a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// It opens the file or directory, and does not care about its name. The file itself is pinned.
     Open,
-    /// As `Open`, but it creates the file if there is none. For pinning, an empty file is created first.
+    /// As `Open`, but it creates the file if there is none. For pinning, an empty file is created
+    /// first.
     Create,
     /// It works on the last name and follows no link there. The directory is pinned.
     Entry,
@@ -29,7 +32,8 @@ pub enum Access {
     ByName,
     /// As `ByName`, and it follows every link in the tree below.
     Tree,
-    /// It runs code from there. For a program of root, no other user may be able to change the path.
+    /// It runs code from there. For a program of root, no other user may be able to change the
+    /// path.
     Execute,
 }
 
@@ -42,7 +46,8 @@ pub struct PathUse {
     pub(super) word: Option<usize>,
 }
 
-/// The checked command line and working directory of a program. It has to live until the program has ended.
+/// The checked command line and working directory of a program. It has to live until the program
+/// has ended.
 pub(super) struct CheckedPaths {
     pub(super) words: Vec<String>,
     /// The working directory, if it is pinned.
@@ -64,7 +69,11 @@ impl CheckedPaths {
         let mut checked = Self { words: program.words.clone(), directory: None, pins: Vec::new() };
         let other_user = login.uid.filter(|uid| *uid != rustix::process::geteuid().as_raw());
         let refused = |path: &Path, error: io::Error| {
-            FunctionError::Failed(format!("Cannot run {} with {}: {error}", program.name(), path.display()))
+            FunctionError::Failed(format!(
+                "Cannot run {} with {}: {error}",
+                program.name(),
+                path.display()
+            ))
         };
 
         if program.cwd.is_some() {
@@ -85,8 +94,9 @@ impl CheckedPaths {
         }
 
         if other_user.is_none() && is_outside_search_path(program.name()) {
-            check_executable(&login.dir.join(program.name()))
-                .map_err(|error| FunctionError::Failed(format!("Cannot run {}: {error}", program.name())))?;
+            check_executable(&login.dir.join(program.name())).map_err(|error| {
+                FunctionError::Failed(format!("Cannot run {}: {error}", program.name()))
+            })?;
         }
         Ok(checked)
     }
@@ -108,7 +118,9 @@ impl CheckedPaths {
             (Access::Open | Access::Create, Some(word)) => (LastLink::Follow, word),
             (Access::Entry, Some(word)) => (LastLink::Keep, word),
             (Access::Execute, _) => return check_executable(path),
-            (Access::ByName | Access::Tree, _) | (_, None) => return check(resolver, path, used.access),
+            (Access::ByName | Access::Tree, _) | (_, None) => {
+                return check(resolver, path, used.access);
+            }
         };
 
         let examined = resolver.examine(path, last)?;
@@ -122,7 +134,8 @@ impl CheckedPaths {
             (_, handle) => Some(not_a_link(handle.ok_or_else(not_found)?)?),
         };
 
-        let alias = file.as_ref().map_or_else(|| place.pinned_path(), pinned_path).display().to_string();
+        let alias =
+            file.as_ref().map_or_else(|| place.pinned_path(), pinned_path).display().to_string();
         let original = used.path.display().to_string();
         let prefix = self.words[word].strip_suffix(&original).unwrap_or_default();
         self.words[word] = format!("{prefix}{alias}");
@@ -133,13 +146,16 @@ impl CheckedPaths {
 
 fn check(resolver: Resolver<'_>, path: &Path, access: Access) -> io::Result<()> {
     match access {
-        Access::Open | Access::Create | Access::ByName | Access::Execute => resolver.follow(path).map(drop),
+        Access::Open | Access::Create | Access::ByName | Access::Execute => {
+            resolver.follow(path).map(drop)
+        }
         Access::Entry => resolver.follow(path.parent().unwrap_or(path)).map(drop),
         Access::Tree => resolver.check_tree(path),
     }
 }
 
-/// Checks a path for a program that runs as the user `uid`, whose own links therefore give it nothing.
+/// Checks a path for a program that runs as the user `uid`, whose own links therefore give it
+/// nothing.
 fn check_for(uid: u32, path: &Path, access: Access) -> io::Result<()> {
     match check(Resolver::machine().trusting(Some(uid)), path, access) {
         // On NFS and FUSE, a user may reach what root cannot.
@@ -152,9 +168,12 @@ fn check_executable(path: &Path) -> io::Result<()> {
     Resolver::machine().require_private(path, RUN_AS_OWNER)
 }
 
-/// Returns whether `program` is a path into a directory other than those from which every command is taken anyway.
+/// Returns whether `program` is a path into a directory other than those from which every command
+/// is taken anyway.
 fn is_outside_search_path(program: &str) -> bool {
-    program.rsplit_once('/').is_some_and(|(directory, _)| PATH.split(':').all(|searched| searched != directory))
+    program
+        .rsplit_once('/')
+        .is_some_and(|(directory, _)| PATH.split(':').all(|searched| searched != directory))
 }
 
 /// Opens a working directory if another user could redirect its path.

@@ -13,7 +13,8 @@ const PARSED_BYTES_MAX: usize = 256 << 20;
 /// Characters of a failed program's output that go into the message. The end says most.
 const QUOTED_CHARS_MAX: usize = 4000;
 
-/// A program with its arguments. No shell reads them. It runs in the home directory and the environment of a login, with the locale C.
+/// A program with its arguments. No shell reads them. It runs in the home directory and the
+/// environment of a login, with the locale C.
 #[derive(Debug, Clone, Default)]
 pub struct Program {
     /// Its name or path, then its arguments.
@@ -59,18 +60,25 @@ impl Program {
         self
     }
 
-    /// Adds the argument `prefix` + `path`, and declares that the program uses this path of the machine.
+    /// Adds the argument `prefix` + `path`, and declares that the program uses this path of the
+    /// machine.
     ///
-    /// A relative path starts at the working directory. The program does not start if a link in the path is refused.
+    /// A relative path starts at the working directory. The program does not start if a link in the
+    /// path is refused.
     pub fn path_arg(mut self, prefix: &str, path: impl AsRef<Path>, access: Access) -> Self {
         let path = path.as_ref();
         self.paths.push(PathUse { path: path.into(), access, word: Some(self.words.len()) });
         self.arg(format!("{prefix}{}", path.display()))
     }
 
-    /// Declares paths that the program learns in another way than by [`Program::path_arg`]. They are checked, but not pinned.
+    /// Declares paths that the program learns in another way than by [`Program::path_arg`]. They
+    /// are checked, but not pinned.
     pub fn uses(mut self, paths: impl IntoIterator<Item: Into<PathBuf>>, access: Access) -> Self {
-        self.paths.extend(paths.into_iter().map(|path| PathUse { path: path.into(), access, word: None }));
+        self.paths.extend(paths.into_iter().map(|path| PathUse {
+            path: path.into(),
+            access,
+            word: None,
+        }));
         self
     }
 
@@ -107,7 +115,10 @@ impl Program {
     pub(super) fn failed_to_start(&self, error: &std::io::Error) -> FunctionError {
         // Whole or not at all: a piece of a secret would not be masked.
         let line = self.words.join(" ");
-        let shown = [line.as_str(), self.name()].into_iter().find(|text| text.len() <= 200).unwrap_or("the command");
+        let shown = [line.as_str(), self.name()]
+            .into_iter()
+            .find(|text| text.len() <= 200)
+            .unwrap_or("the command");
         FunctionError::Failed(format!("Unable to run {shown}: {error}"))
     }
 }
@@ -119,7 +130,8 @@ pub struct Ran {
     pub program: String,
     /// Its process.
     pub pid: u32,
-    /// Its exit code; a signal's number, negative; 1 if its time ran out; 127 if there is no such program.
+    /// Its exit code; a signal's number, negative; 1 if its time ran out; 127 if there is no such
+    /// program.
     pub retcode: i32,
     /// Whether its time ran out.
     pub timed_out: bool,
@@ -138,17 +150,21 @@ impl Ran {
         let said = if self.stderr.is_empty() { &self.stdout } else { &self.stderr };
         // Whole lines only: a piece of a secret would not be masked.
         let said = match said.char_indices().nth_back(QUOTED_CHARS_MAX) {
-            Some((at, _)) => {
-                said[at..].split_once('\n').map_or("(its last line is too long to quote)", |(_, rest)| rest)
-            }
+            Some((at, _)) => said[at..]
+                .split_once('\n')
+                .map_or("(its last line is too long to quote)", |(_, rest)| rest),
             None => said,
         };
         if self.retcode < 0 {
-            let message = format!("{} was killed by signal {}. {said}", self.program, -self.retcode);
+            let message =
+                format!("{} was killed by signal {}. {said}", self.program, -self.retcode);
             return Err(FunctionError::Failed(message.trim_end().into()));
         }
         let remedy = if self.retcode == 127 { ": install it" } else { "" };
-        Err(FunctionError::Failed(format!("{} failed with exit code {}: {said}{remedy}", self.program, self.retcode)))
+        Err(FunctionError::Failed(format!(
+            "{} failed with exit code {}: {said}{remedy}",
+            self.program, self.retcode
+        )))
     }
 
     /// As `cmd.run_all` returns it.
@@ -164,8 +180,14 @@ mod tests {
     #[test]
     fn a_failure_quotes_whole_lines_or_none() {
         let quoted = |stderr: String| {
-            let ran =
-                Ran { program: "tool".into(), pid: 1, retcode: 1, timed_out: false, stdout: String::new(), stderr };
+            let ran = Ran {
+                program: "tool".into(),
+                pid: 1,
+                retcode: 1,
+                timed_out: false,
+                stdout: String::new(),
+                stderr,
+            };
             ran.checked().expect_err("it failed").to_string()
         };
         let long = "x".repeat(QUOTED_CHARS_MAX - 4);

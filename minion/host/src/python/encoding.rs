@@ -1,8 +1,10 @@
 //! Encodings of text files, by Python's names.
 //!
-//! **Invariant.** Any bytes survive being read and written as UTF-8: an edit never damages the lines that it does not touch.
+//! **Invariant.** Any bytes survive being read and written as UTF-8: an edit never damages the
+//! lines that it does not touch.
 
-/// Bytes that are no UTF-8 are read as this character plus their value, at the end of the last private plane.
+/// Bytes that are no UTF-8 are read as this character plus their value, at the end of the last
+/// private plane.
 const ESCAPED: u32 = 0x10_ff00;
 
 /// How text becomes bytes.
@@ -38,7 +40,10 @@ impl Encoding {
             "utf16be" => Self::Utf16 { bom: false, big_endian: true },
             "ascii" | "usascii" => Self::UpTo(0x7f),
             "latin1" | "iso88591" => Self::UpTo(0xff),
-            _ => Self::Other(encoding_rs::Encoding::for_label(name.as_bytes()).filter(|it| it.is_ascii_compatible())?),
+            _ => Self::Other(
+                encoding_rs::Encoding::for_label(name.as_bytes())
+                    .filter(|it| it.is_ascii_compatible())?,
+            ),
         })
     }
 
@@ -53,15 +58,17 @@ impl Encoding {
                 strict(encoding_rs::UTF_16BE)?
             }
             Self::Utf16 { .. } => strict(encoding_rs::UTF_16LE)?,
-            Self::UpTo(last) => {
-                bytes.iter().map(|byte| (*byte <= last).then_some(char::from(*byte))).collect::<Option<_>>()?
-            }
+            Self::UpTo(last) => bytes
+                .iter()
+                .map(|byte| (*byte <= last).then_some(char::from(*byte)))
+                .collect::<Option<_>>()?,
             Self::Other(encoding) => strict(encoding)?,
         };
         Some(text.strip_prefix(self.bom()).unwrap_or(&text).to_owned())
     }
 
-    /// The bytes, or the first character that the encoding lacks and the handler `errors` does not replace.
+    /// The bytes, or the first character that the encoding lacks and the handler `errors` does not
+    /// replace.
     pub fn encode(self, text: &str, errors: &str) -> Result<Vec<u8>, char> {
         let mut bytes = Vec::with_capacity(text.len());
         for letter in self.bom().chars().chain(text.chars()) {
@@ -82,16 +89,24 @@ impl Encoding {
     }
 
     fn bom(self) -> &'static str {
-        if matches!(self, Self::Utf8 { bom: true } | Self::Utf16 { bom: true, .. }) { "\u{feff}" } else { "" }
+        if matches!(self, Self::Utf8 { bom: true } | Self::Utf16 { bom: true, .. }) {
+            "\u{feff}"
+        } else {
+            ""
+        }
     }
 
     fn put(self, letter: char, bytes: &mut Vec<u8>) -> Option<()> {
         let mut buffer = [0; 4];
         let utf8 = letter.encode_utf8(&mut buffer);
         match self {
-            Self::Utf8 { .. } if u32::from(letter) >= ESCAPED => bytes.push(u32::from(letter).to_le_bytes()[0]),
+            Self::Utf8 { .. } if u32::from(letter) >= ESCAPED => {
+                bytes.push(u32::from(letter).to_le_bytes()[0])
+            }
             Self::Utf8 { .. } => bytes.extend(utf8.bytes()),
-            Self::Utf16 { big_endian: true, .. } => bytes.extend(utf8.encode_utf16().flat_map(u16::to_be_bytes)),
+            Self::Utf16 { big_endian: true, .. } => {
+                bytes.extend(utf8.encode_utf16().flat_map(u16::to_be_bytes))
+            }
             Self::Utf16 { .. } => bytes.extend(utf8.encode_utf16().flat_map(u16::to_le_bytes)),
             Self::UpTo(last) => bytes.push(u8::try_from(letter).ok().filter(|byte| *byte <= last)?),
             Self::Other(encoding) => match encoding.encode(utf8) {

@@ -1,4 +1,5 @@
-//! What trees expect because Salt is written in Python: how values print, regular expressions, names of encodings.
+//! What trees expect because Salt is written in Python: how values print, regular expressions,
+//! names of encodings.
 
 mod encoding;
 mod regex;
@@ -28,6 +29,7 @@ pub fn is_true(value: &Value) -> bool {
 
 /// `text.splitlines()`, with a line feed behind each line.
 pub fn whole_lines(text: &str) -> String {
-    let breaks = ['\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}'];
+    let breaks =
+        ['\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}'];
     text.replace("\r\n", "\n").split_terminator(breaks).flat_map(|line| [line, "\n"]).collect()
 }

@@ -6,7 +6,8 @@ use crate::{ArgumentError, FunctionError};
 use fancy_regex::{Captures, RegexBuilder};
 use saltern_wire::Value;
 
-/// Steps after which a pattern with look-around or back-references gives up. It takes one for each place where it is tried.
+/// Steps after which a pattern with look-around or back-references gives up. It takes one for each
+/// place where it is tried.
 const BACKTRACKS_MAX: usize = 10_000_000;
 
 /// Name, letter and number of Python's flags, and what they are here.
@@ -39,19 +40,34 @@ impl Regex {
         let mut bits = 0;
         for flag in flags {
             let name = flag.as_str().unwrap_or_default().to_uppercase();
-            let named = FLAGS.iter().find(|(long, short, ..)| *long == name || *short == name).map(|flag| flag.2);
-            let unknown = || ArgumentError(format!("{flag} is no flag: use IGNORECASE, MULTILINE, DOTALL or VERBOSE"));
+            let named = FLAGS
+                .iter()
+                .find(|(long, short, ..)| *long == name || *short == name)
+                .map(|flag| flag.2);
+            let unknown = || {
+                ArgumentError(format!(
+                    "{flag} is no flag: use IGNORECASE, MULTILINE, DOTALL or VERBOSE"
+                ))
+            };
             bits |= flag.as_u64().or(named).ok_or_else(unknown)?;
         }
-        let inline: String = FLAGS.iter().filter(|flag| bits & flag.2 != 0).map(|flag| flag.3).collect();
-        let built = RegexBuilder::new(&translate(&(inline + pattern))).backtrack_limit(BACKTRACKS_MAX).build();
-        built.map(Self).map_err(|error| ArgumentError(format!("{pattern:?} is no regular expression: {error}")))
+        let inline: String =
+            FLAGS.iter().filter(|flag| bits & flag.2 != 0).map(|flag| flag.3).collect();
+        let built = RegexBuilder::new(&translate(&(inline + pattern)))
+            .backtrack_limit(BACKTRACKS_MAX)
+            .build();
+        built.map(Self).map_err(|error| {
+            ArgumentError(format!("{pattern:?} is no regular expression: {error}"))
+        })
     }
 
     /// `re.escape`.
     pub fn escape(text: &str) -> String {
-        let is_special = |letter: char| letter.is_ascii_punctuation() && letter != '_' || letter == ' ';
-        text.chars().flat_map(|letter| is_special(letter).then_some('\\').into_iter().chain([letter])).collect()
+        let is_special =
+            |letter: char| letter.is_ascii_punctuation() && letter != '_' || letter == ' ';
+        text.chars()
+            .flat_map(|letter| is_special(letter).then_some('\\').into_iter().chain([letter]))
+            .collect()
     }
 
     /// `re.search`.
@@ -61,11 +77,20 @@ impl Regex {
 
     /// `re.match`.
     pub fn begins(&self, text: &str) -> Result<bool, FunctionError> {
-        Ok(self.search(text, 0)?.and_then(|groups| groups.get(0)).is_some_and(|found| found.start() == 0))
+        Ok(self
+            .search(text, 0)?
+            .and_then(|groups| groups.get(0))
+            .is_some_and(|found| found.start() == 0))
     }
 
-    /// `re.sub`; a `count` of 0 replaces all. Unlike in Rust, an empty match right behind another match counts.
-    pub fn replace(&self, text: &str, replacement: &str, count: usize) -> Result<String, FunctionError> {
+    /// `re.sub`; a `count` of 0 replaces all. Unlike in Rust, an empty match right behind another
+    /// match counts.
+    pub fn replace(
+        &self,
+        text: &str,
+        replacement: &str,
+        count: usize,
+    ) -> Result<String, FunctionError> {
         let mut replaced = String::new();
         let mut copied = 0;
         let mut from = 0;
@@ -75,7 +100,8 @@ impl Regex {
             replaced += &text[copied..found.start()];
             replaced += &self.expand(replacement, &groups).ok_or_else(|| {
                 ArgumentError(format!(
-                    "{replacement:?} has an unknown escape or group: double the backslash, or set backslash_literal"
+                    "{replacement:?} has an unknown escape or group: double the backslash, \
+                     or set backslash_literal"
                 ))
             })?;
             (copied, from) = (found.end(), found.end());
@@ -87,31 +113,44 @@ impl Regex {
         Ok(replaced + &text[copied..])
     }
 
-    fn search<'t>(&self, text: &'t str, from: usize) -> Result<Option<Captures<'t, str>>, FunctionError> {
+    fn search<'t>(
+        &self,
+        text: &'t str,
+        from: usize,
+    ) -> Result<Option<Captures<'t, str>>, FunctionError> {
         let found = self.0.captures_from_pos(text, from);
         found.map_err(|error| {
-            FunctionError::Failed(format!("The search for {:?} gave up: {error}; simplify the pattern", self.0.as_str()))
+            FunctionError::Failed(format!(
+                "The search for {:?} gave up: {error}; simplify the pattern",
+                self.0.as_str()
+            ))
         })
     }
 
     fn expand(&self, replacement: &str, groups: &Captures<'_, str>) -> Option<String> {
         let group = |name: &str| {
-            let number = name.parse().ok().or_else(|| self.0.capture_names().position(|it| it == Some(name)))?;
+            let number = name
+                .parse()
+                .ok()
+                .or_else(|| self.0.capture_names().position(|it| it == Some(name)))?;
             (number < groups.len()).then(|| groups.get(number).map_or("", |found| found.as_str()))
         };
         let mut expanded = String::new();
         let mut rest = replacement;
         while let Some((plain, escape)) = rest.split_once('\\') {
             expanded += plain;
-            let digits = |radix, most| escape.chars().take(most).take_while(|digit| digit.is_digit(radix)).count();
+            let digits = |radix, most| {
+                escape.chars().take(most).take_while(|digit| digit.is_digit(radix)).count()
+            };
             let (text, len): (String, usize) = match escape.chars().next()? {
                 'g' => {
                     let name = escape.strip_prefix("g<")?.split_once('>')?.0;
                     (group(name)?.into(), name.len() + "g<>".len())
                 }
-                first if first == '0' || digits(8, 3) == 3 => {
-                    (char::from(u8::from_str_radix(&escape[..digits(8, 3)], 8).ok()?).into(), digits(8, 3))
-                }
+                first if first == '0' || digits(8, 3) == 3 => (
+                    char::from(u8::from_str_radix(&escape[..digits(8, 3)], 8).ok()?).into(),
+                    digits(8, 3),
+                ),
                 '1'..='9' => (group(&escape[..digits(10, 2)])?.into(), digits(10, 2)),
                 letter @ ('a'..='z' | 'A'..='Z' | '\\') => {
                     (char::from(b"\x07\x08\x0c\n\r\t\x0b\\"["abfnrtv\\".find(letter)?]).into(), 1)
@@ -145,7 +184,9 @@ fn translate(pattern: &str) -> String {
                 Some('D') => translated += "[^0-9]",
                 Some('s') => translated += r"[\t-\r\x20]",
                 Some('S') => translated += r"[^\t-\r\x20]",
-                Some(sign) if sign.is_ascii() && !sign.is_ascii_alphanumeric() => translated += &literal(sign),
+                Some(sign) if sign.is_ascii() && !sign.is_ascii_alphanumeric() => {
+                    translated += &literal(sign)
+                }
                 other => translated.extend(['\\'].into_iter().chain(other)),
             },
             '[' | '&' | '~' | ' ' | '#' if in_class => translated += &literal(letter),

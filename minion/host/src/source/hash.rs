@@ -39,23 +39,33 @@ pub struct Checksum {
 }
 
 impl Checksum {
-    /// Reads `sha256=DIGITS`, `sha256:DIGITS`, or the digits alone, whose number tells the algorithm.
+    /// Reads `sha256=DIGITS`, `sha256:DIGITS`, or the digits alone, whose number tells the
+    /// algorithm.
     pub fn parse(text: &str) -> Option<Self> {
         let (name, digits) = text.trim().split_once(['=', ':']).unwrap_or(("", text.trim()));
-        let algorithm = ALGORITHMS.into_iter().find(|algorithm| algorithm.digits == digits.len())?;
+        let algorithm =
+            ALGORITHMS.into_iter().find(|algorithm| algorithm.digits == digits.len())?;
         let fits = name.is_empty() || algorithm.name.eq_ignore_ascii_case(name);
-        (fits && hex::decode(digits).is_ok()).then(|| Self { algorithm, digits: digits.to_lowercase() })
+        (fits && hex::decode(digits).is_ok())
+            .then(|| Self { algorithm, digits: digits.to_lowercase() })
     }
 
-    /// In a list such as `SHA256SUMS`: the hash on the line of the first of `names` that has one, or else the first hash.
+    /// In a list such as `SHA256SUMS`: the hash on the line of the first of `names` that has one,
+    /// or else the first hash.
     pub(super) fn find(list: &str, names: &[&str]) -> Option<Self> {
-        let hash = |line: &str| line.split(|letter: char| !letter.is_ascii_alphanumeric()).find_map(Self::parse);
+        let hash = |line: &str| {
+            line.split(|letter: char| !letter.is_ascii_alphanumeric()).find_map(Self::parse)
+        };
         let mentions = |line: &str, name: &str| {
             let mut words = line.split([' ', '\t', '*', '(', ')']);
-            words.any(|word| word.strip_suffix(name).is_some_and(|before| before.is_empty() || before.ends_with('/')))
+            words.any(|word| {
+                word.strip_suffix(name)
+                    .is_some_and(|before| before.is_empty() || before.ends_with('/'))
+            })
         };
         let mut names = names.iter().filter(|name| !name.is_empty());
-        let named = names.find_map(|name| list.lines().filter(|line| mentions(line, name)).find_map(hash));
+        let named =
+            names.find_map(|name| list.lines().filter(|line| mentions(line, name)).find_map(hash));
         named.or_else(|| list.lines().find_map(hash))
     }
 

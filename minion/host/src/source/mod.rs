@@ -1,6 +1,8 @@
-//! The arguments that say where content comes from: `source`, `source_hash`, `signature`, `template` and their kin.
+//! The arguments that say where content comes from: `source`, `source_hash`, `signature`,
+//! `template` and their kin.
 //!
-//! **Invariant.** A download is used only if it has the hash that the tree names, or the tree says that it names none.
+//! **Invariant.** A download is used only if it has the hash that the tree names, or the tree says
+//! that it names none.
 
 mod hash;
 
@@ -23,7 +25,8 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The argument `source`; of a list, the first that exists. An item may be a mapping of a source to its hash.
+    /// The argument `source`; of a list, the first that exists. An item may be a mapping of a
+    /// source to its hash.
     pub fn choose(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let Some(Value::Array(sources)) = args.get("source") else {
             return Self::new(args.required_text("source")?, args.clone());
@@ -32,7 +35,9 @@ impl Origin {
         for source in sources {
             let origin = match source.as_object().and_then(|pair| pair.iter().next()) {
                 Some((url, Value::Null)) => Self::new(url.clone(), args.clone())?,
-                Some((url, hash)) => Self::new(url.clone(), args.clone().with("source_hash", hash.clone()))?,
+                Some((url, hash)) => {
+                    Self::new(url.clone(), args.clone().with("source_hash", hash.clone()))?
+                }
                 None => Self::new(python::text(source), args.clone())?,
             };
             if origin.exists(host)? {
@@ -40,7 +45,10 @@ impl Origin {
             }
             tried.push(without_password(&origin.url));
         }
-        Err(FunctionError::Failed(format!("none of the specified sources were found: {}", tried.join(", "))))
+        Err(FunctionError::Failed(format!(
+            "none of the specified sources were found: {}",
+            tried.join(", ")
+        )))
     }
 
     /// This one source, with the hash and signature that `args` name.
@@ -82,7 +90,8 @@ impl Origin {
             if self.is_remote() && !self.args.flag("use_etag", false)? {
                 let url = without_password(&self.url);
                 return Err(FunctionError::Failed(format!(
-                    "Unable to verify upstream hash of source file {url}, please set source_hash or set skip_verify to True"
+                    "Unable to verify upstream hash of source file {url}, \
+                     please set source_hash or set skip_verify to True"
                 )));
             }
             return Ok(None);
@@ -124,7 +133,8 @@ impl Origin {
         let actual = (algorithm.digest)(&mut fetched.open()?).map_err(cannot("read", &url))?;
         if actual != *digits {
             return Err(FunctionError::Failed(format!(
-                "Specified {name} checksum for {url} ({digits}) does not match actual checksum ({actual})"
+                "Specified {name} checksum for {url} ({digits}) does not match actual checksum \
+                 ({actual})"
             )));
         }
         Ok(())
@@ -132,8 +142,8 @@ impl Origin {
 
     /// Its content as a rendered template, which gets `variables` beneath `defaults` and `context`.
     pub fn render(&self, host: &Host, variables: Map) -> Result<String, FunctionError> {
-        let text =
-            String::from_utf8(self.fetch(host)?.bytes()?).map_err(cannot("render", without_password(&self.url)))?;
+        let text = String::from_utf8(self.fetch(host)?.bytes()?)
+            .map_err(cannot("render", without_password(&self.url)))?;
         let path = if let Source::Tree { path, .. } = self.source() { Some(path) } else { None };
         render(host, &self.args, &text, path, variables)
     }
@@ -150,31 +160,61 @@ impl Origin {
         Ok(match self.source() {
             Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
             Source::Local(path) => host.check_parents(path).map(|()| host.is_file(path))?,
-            Source::Remote => self.get(host, &self.url).map(|fetched| self.downloaded.set(Some(fetched))).is_ok(),
+            Source::Remote => {
+                self.get(host, &self.url).map(|fetched| self.downloaded.set(Some(fetched))).is_ok()
+            }
         })
     }
 
-    /// Has `gpg` check the signature that `argument` names, or the one within the file if it is `True`.
-    fn check_signature(&self, host: &Host, signed: &Fetched, argument: &str) -> Result<(), FunctionError> {
+    /// Has `gpg` check the signature that `argument` names, or the one within the file if it is
+    /// `True`.
+    fn check_signature(
+        &self,
+        host: &Host,
+        signed: &Fetched,
+        argument: &str,
+    ) -> Result<(), FunctionError> {
         let Some(signature) = self.args.filled(argument) else { return Ok(()) };
         self.args.choice("sig_backend", &["gpg"])?;
         let detached = signature.as_str().map(|url| self.get(host, url)).transpose()?;
-        let keyring =
-            self.args.text("keyring")?.map(|file| ["--no-default-keyring".into(), format!("--keyring={file}")]);
+        let keyring = self
+            .args
+            .text("keyring")?
+            .map(|file| ["--no-default-keyring".into(), format!("--keyring={file}")]);
         let gpg = Program::new("gpg")
-            .args(["--batch", "--no-autostart", "--no-auto-key-retrieve", "--trust-model=always", "--status-fd=1"])
+            .args([
+                "--batch",
+                "--no-autostart",
+                "--no-auto-key-retrieve",
+                "--trust-model=always",
+                "--status-fd=1",
+            ])
             .args(self.args.text("gnupghome")?.map(|dir| format!("--homedir={dir}")))
             .args(keyring.into_iter().flatten())
-            .uses(self.args.text("gnupghome")?.into_iter().chain(self.args.text("keyring")?), Access::ByName)
+            .uses(
+                self.args.text("gnupghome")?.into_iter().chain(self.args.text("keyring")?),
+                Access::ByName,
+            )
             .args(["--verify", "--"]);
-        let gpg = detached.iter().chain([signed]).fold(gpg, |gpg, file| gpg.path_arg("", file.path(), Access::Open));
+        let gpg = detached
+            .iter()
+            .chain([signed])
+            .fold(gpg, |gpg, file| gpg.path_arg("", file.path(), Access::Open));
         let ran = host.query(&gpg)?;
-        // VALIDSIG names the key and its primary key, but stands behind expired and revoked ones too.
-        let good = ran.stdout.split("\n[GNUPG:] NEWSIG").filter(|signature| signature.contains("\n[GNUPG:] GOODSIG "));
-        let valid = good.flat_map(str::lines).filter_map(|line| line.strip_prefix("[GNUPG:] VALIDSIG "));
-        let signers: Vec<&str> =
-            valid.flat_map(|line| [line.split(' ').next(), line.rsplit(' ').next()]).flatten().collect();
-        let has_signed = |key: &String| signers.iter().any(|signer| signer.eq_ignore_ascii_case(key));
+        // VALIDSIG names the key and its primary key, but stands behind expired and revoked ones
+        // too.
+        let good = ran
+            .stdout
+            .split("\n[GNUPG:] NEWSIG")
+            .filter(|signature| signature.contains("\n[GNUPG:] GOODSIG "));
+        let valid =
+            good.flat_map(str::lines).filter_map(|line| line.strip_prefix("[GNUPG:] VALIDSIG "));
+        let signers: Vec<&str> = valid
+            .flat_map(|line| [line.split(' ').next(), line.rsplit(' ').next()])
+            .flatten()
+            .collect();
+        let has_signed =
+            |key: &String| signers.iter().any(|signer| signer.eq_ignore_ascii_case(key));
         let any = self.args.texts("signed_by_any")?;
         let all = self.args.texts("signed_by_all")?;
         let holds = if any.is_empty() && all.is_empty() {
@@ -193,8 +233,15 @@ impl Origin {
     }
 }
 
-/// Renders `text` with the engine that `template` names. It gets `variables` beneath `defaults` and `context`.
-pub fn render(host: &Host, args: &Args, text: &str, path: Option<&str>, mut variables: Map) -> Result<String, FunctionError> {
+/// Renders `text` with the engine that `template` names. It gets `variables` beneath `defaults` and
+/// `context`.
+pub fn render(
+    host: &Host,
+    args: &Args,
+    text: &str,
+    path: Option<&str>,
+    mut variables: Map,
+) -> Result<String, FunctionError> {
     args.choice("template", &["jinja"])?;
     variables.extend(args.mapping("defaults")?);
     variables.extend(args.mapping("context")?);

@@ -21,7 +21,12 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::reads("group.info", group_info),
     Function::writes("group.members", |host, args| {
-        run(host, &host.tool("gpasswd --members").args([names(args, "members_list")?.join(","), name(args)?]))
+        run(
+            host,
+            &host
+                .tool("gpasswd --members")
+                .args([names(args, "members_list")?.join(","), name(args)?]),
+        )
     }),
     Function::writes("user.add", |host, args| user::create(host, args).map(|_| json!(true).into())),
     Function::writes("user.chfullname", change_gecos),
@@ -39,14 +44,19 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         run(host, &host.tool("userdel").args(switches).arg(name(args)?))
     }),
     Function::reads("user.getent", |host, _| {
-        Ok(User::all(host)?.iter().map(|user| user.info(host)).collect::<Result<Value, _>>()?.into())
+        Ok(User::all(host)?
+            .iter()
+            .map(|user| user.info(host))
+            .collect::<Result<Value, _>>()?
+            .into())
     }),
     Function::reads("user.info", user_info),
     Function::reads("user.list_groups", |host, args| {
         Ok(user_info(host, args)?.value.get("groups").map_or(json!([]), Value::clone).into())
     }),
     Function::reads("user.list_users", |host, _| {
-        Ok(json!(User::all(host)?.into_iter().map(|user| user.name).collect::<BTreeSet<_>>()).into())
+        Ok(json!(User::all(host)?.into_iter().map(|user| user.name).collect::<BTreeSet<_>>())
+            .into())
     }),
     Function::reads("user.primary_group", |host, args| {
         Ok(json!(host.group_name(User::existing(host, &name(args)?)?.gid)).into())
@@ -59,17 +69,26 @@ fn run(host: &HostMut, program: &Program) -> Outcomes {
 }
 
 fn user_info(host: &Host, args: &Args) -> Outcomes {
-    Ok(User::find(host, &args.required_text("name")?, false)?.map_or(Ok(json!({})), |user| user.info(host))?.into())
+    Ok(User::find(host, &args.required_text("name")?, false)?
+        .map_or(Ok(json!({})), |user| user.info(host))?
+        .into())
 }
 
 fn group_info(host: &Host, args: &Args) -> Outcomes {
-    Ok(Group::find(host, &args.required_text("name")?, false)?.map_or(json!({}), |group| group.info()).into())
+    Ok(Group::find(host, &args.required_text("name")?, false)?
+        .map_or(json!({}), |group| group.info())
+        .into())
 }
 
 /// Each function's signature admits only its own of these parameters.
 fn usermod(host: &HostMut, args: &Args) -> Outcomes {
-    let options =
-        [("uid", "--uid"), ("gid", "--gid"), ("home", "--home"), ("shell", "--shell"), ("new_name", "--login")];
+    let options = [
+        ("uid", "--uid"),
+        ("gid", "--gid"),
+        ("home", "--home"),
+        ("shell", "--shell"),
+        ("new_name", "--login"),
+    ];
     let groups = format!("--groups={}", names(args, "groups")?.join(","));
     let usermod = host
         .tool("usermod")
@@ -91,5 +110,10 @@ fn membership(host: &HostMut, args: &Args, wanted: bool) -> Outcomes {
     if group.members.contains(&user) == wanted {
         return Ok(json!(true).into());
     }
-    run(host, &host.tool(if wanted { "gpasswd --add" } else { "gpasswd --delete" }).args([user, group.name]))
+    run(
+        host,
+        &host
+            .tool(if wanted { "gpasswd --add" } else { "gpasswd --delete" })
+            .args([user, group.name]),
+    )
 }

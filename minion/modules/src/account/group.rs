@@ -1,7 +1,10 @@
 //! The states `group.*`.
 
 use super::{Group, Row, Update, attributes, name, names, number};
-use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, Program, StateResult, State, parameters};
+use crate::{
+    Args, ArgumentError, Found, FunctionError, Host, Looked, Program, State, StateResult,
+    parameters,
+};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -17,7 +20,8 @@ pub(crate) const STATES: &[State] = &[
         name: "group.present",
         doc: "A group exists, with exactly members, or with addusers and without delusers.",
         parameters: parameters!(
-            "name, gid=None, system=False, addusers=None, delusers=None, members=None, non_unique=False, local=False"
+            "name, gid=None, system=False, addusers=None, delusers=None, members=None, \
+             non_unique=False, local=False"
         ),
         look: present,
         watch: None,
@@ -27,14 +31,21 @@ pub(crate) const STATES: &[State] = &[
 fn present(host: &Host, args: &Args) -> Looked {
     let name = name(args)?;
     let Some(group) = Group::find(host, &name, args.flag("local", false)?)? else {
-        let new = Group { name: name.clone(), gid: number(args, "gid")?.unwrap_or(0), members: Vec::new() };
+        let new = Group {
+            name: name.clone(),
+            gid: number(args, "gid")?.unwrap_or(0),
+            members: Vec::new(),
+        };
         let mut creation = update(host, &new, args)?;
         creation.programs.insert(0, groupadd(host, args)?);
         return Found::differs(
             StateResult::new(format!("Group {name} set to be added"), json!({"name": name})),
             move |host| {
                 creation.apply(host)?;
-                Ok(StateResult::new(format!("New group {name} created"), Group::existing(host, &name)?.info()))
+                Ok(StateResult::new(
+                    format!("New group {name} created"),
+                    Group::existing(host, &name)?.info(),
+                ))
             },
         );
     };
@@ -42,10 +53,13 @@ fn present(host: &Host, args: &Args) -> Looked {
     if update.changes.is_empty() {
         return Found::as_wanted(format!("Group {name} is present and up to date"));
     }
-    Found::differs(StateResult::new(attributes("group", &update.changes), update.changes.clone()), move |host| {
-        update.apply(host)?;
-        Ok(StateResult::new(format!("Updated group {name}"), update.changes))
-    })
+    Found::differs(
+        StateResult::new(attributes("group", &update.changes), update.changes.clone()),
+        move |host| {
+            update.apply(host)?;
+            Ok(StateResult::new(format!("Updated group {name}"), update.changes))
+        },
+    )
 }
 
 fn absent(host: &Host, args: &Args) -> Looked {
@@ -54,14 +68,21 @@ fn absent(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted("Group not present");
     }
     let changes = json!({&name: ""});
-    Found::differs(StateResult::new(format!("Group {name} is set for removal"), changes.clone()), move |host| {
-        host.run(&host.tool("groupdel").arg(&name))?.checked()?;
-        Ok(StateResult::new(format!("Removed group {name}"), changes))
-    })
+    Found::differs(
+        StateResult::new(format!("Group {name} is set for removal"), changes.clone()),
+        move |host| {
+            host.run(&host.tool("groupdel").arg(&name))?.checked()?;
+            Ok(StateResult::new(format!("Removed group {name}"), changes))
+        },
+    )
 }
 
 pub(super) fn groupadd(host: &Host, args: &Args) -> Result<Program, FunctionError> {
-    Ok(host.tool("groupadd").args(gid_options(args)?).args(args.switches(&[("system", "--system")])?).arg(name(args)?))
+    Ok(host
+        .tool("groupadd")
+        .args(gid_options(args)?)
+        .args(args.switches(&[("system", "--system")])?)
+        .arg(name(args)?))
 }
 
 pub(super) fn gid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
@@ -79,7 +100,10 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
     let added = names(args, "addusers")?;
     let deleted = names(args, "delusers")?;
     if let Some(user) = added.iter().find(|user| deleted.contains(user)) {
-        return Err(ArgumentError(format!("{user} stands in both addusers and delusers: choose one")).into());
+        return Err(ArgumentError(format!(
+            "{user} stands in both addusers and delusers: choose one"
+        ))
+        .into());
     }
     let mut update = Update::default();
     if let Some(gid) = number(args, "gid")?.filter(|gid| *gid != group.gid) {
@@ -87,7 +111,11 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
     }
     let is_exact = args.get("members").is_some() && added.is_empty() && deleted.is_empty();
     if is_exact && BTreeSet::from_iter(&members) != BTreeSet::from_iter(&group.members) {
-        update.add("members", members.clone(), host.tool("gpasswd --members").args([&members.join(","), &group.name]));
+        update.add(
+            "members",
+            members.clone(),
+            host.tool("gpasswd --members").args([&members.join(","), &group.name]),
+        );
     }
     for (attribute, mut users, adds) in [("addusers", added, true), ("delusers", deleted, false)] {
         users.retain(|user| group.members.contains(user) != adds);

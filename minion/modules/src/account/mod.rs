@@ -1,7 +1,7 @@
 //! `user.*` and `group.*`: accounts, changed by the programs of shadow-utils.
 //!
-//! **Invariants.** The host's files are read first, and its name service is asked only for what they lack. A password or its hash
-//! stands on no command line and in no report.
+//! **Invariants.** The host's files are read first, and its name service is asked only for what
+//! they lack. A password or its hash stands on no command line and in no report.
 
 mod functions;
 pub(crate) mod group;
@@ -58,20 +58,33 @@ trait Row: Sized {
     }
 
     fn all(host: &Host) -> Result<Vec<Self>, FunctionError> {
-        Ok(host.output(&host.tool("getent").arg(Self::DATABASE))?.lines().filter_map(Self::parse).collect())
+        Ok(host
+            .output(&host.tool("getent").arg(Self::DATABASE))?
+            .lines()
+            .filter_map(Self::parse)
+            .collect())
     }
 
     /// By name; with `local`, in the host's own file only.
     fn find(host: &Host, name: &str, local: bool) -> Result<Option<Self>, FunctionError> {
-        let named = |text: String| text.lines().find(|row| row.split(':').next() == Some(name)).and_then(Self::parse);
+        let named = |text: String| {
+            text.lines().find(|row| row.split(':').next() == Some(name)).and_then(Self::parse)
+        };
         match host.read_text(format!("/etc/{}", Self::DATABASE))?.and_then(named) {
-            None if !local => Ok(named(host.query(&host.tool("getent").args([Self::DATABASE, "--", name]))?.stdout)),
+            None if !local => Ok(named(
+                host.query(&host.tool("getent").args([Self::DATABASE, "--", name]))?.stdout,
+            )),
             found => Ok(found),
         }
     }
 
     fn existing(host: &Host, name: &str) -> Result<Self, FunctionError> {
-        let missing = || FunctionError::Failed(format!("'{name}' is not in the database {}: add it first", Self::DATABASE));
+        let missing = || {
+            FunctionError::Failed(format!(
+                "'{name}' is not in the database {}: add it first",
+                Self::DATABASE
+            ))
+        };
         Self::find(host, name, false)?.ok_or_else(missing)
     }
 }
@@ -80,7 +93,9 @@ impl Row for User {
     const DATABASE: &str = "passwd";
 
     fn parse(row: &str) -> Option<Self> {
-        let [name, _, uid, gid, gecos, home, shell] = row.split(':').collect::<Vec<_>>()[..] else { return None };
+        let [name, _, uid, gid, gecos, home, shell] = row.split(':').collect::<Vec<_>>()[..] else {
+            return None;
+        };
         let uid = uid.parse().ok()?;
         let gid = gid.parse().ok()?;
         let mut parts = gecos.splitn(GECOS.len(), ',');

@@ -46,12 +46,18 @@ impl Password {
     }
 
     /// Adds to `update` what differs for `user`.
-    pub(super) fn compare(&self, host: &Host, user: &str, update: &mut Update) -> Result<(), FunctionError> {
+    pub(super) fn compare(
+        &self,
+        host: &Host,
+        user: &str,
+        update: &mut Update,
+    ) -> Result<(), FunctionError> {
         if *self == Self::default() {
             return Ok(());
         }
         let shadow = host.read_text("/etc/shadow")?.unwrap_or_default();
-        let row = shadow.lines().find_map(|row| row.strip_prefix(user)?.strip_prefix(':')).unwrap_or("!");
+        let row =
+            shadow.lines().find_map(|row| row.strip_prefix(user)?.strip_prefix(':')).unwrap_or("!");
         let mut columns = row.split(':');
         let stored = columns.next().unwrap_or_default();
         let bare = stored.trim_start_matches('!');
@@ -61,11 +67,16 @@ impl Password {
             Some(hash) => hash.clone(),
             None => stored.into(),
         };
-        let is_new = wanted != stored && (self.locked.is_none() || wanted.trim_start_matches('!') != bare);
+        let is_new =
+            wanted != stored && (self.locked.is_none() || wanted.trim_start_matches('!') != bare);
         if is_new && wanted.is_empty() {
             update.add("passwd", "", host.tool("passwd --delete").arg(user));
         } else if is_new {
-            update.add("passwd", REDACTED, host.tool("chpasswd --encrypted").stdin(format!("{user}:{wanted}\n")));
+            update.add(
+                "passwd",
+                REDACTED,
+                host.tool("chpasswd --encrypted").stdin(format!("{user}:{wanted}\n")),
+            );
         }
         let then = if is_new { &wanted } else { stored };
         match self.locked {
@@ -82,16 +93,22 @@ impl Password {
             let found = columns.next().and_then(|days| days.parse().ok()).unwrap_or(-1);
             // A new password moves the date.
             if let Some(days) = age.filter(|days| *days != found || (is_new && name == "date")) {
-                update.add(name, days, host.tool("chage").arg(format!("{option}={days}")).arg(user));
+                update.add(
+                    name,
+                    days,
+                    host.tool("chage").arg(format!("{option}={days}")).arg(user),
+                );
             }
         }
         Ok(())
     }
 }
 
-/// The hash by the method and with the salt of `stored`, so that an unchanged password gives the same. Otherwise SHA-512 crypt.
+/// The hash by the method and with the salt of `stored`, so that an unchanged password gives the
+/// same. Otherwise SHA-512 crypt.
 fn hash(host: &Host, plain: &str, stored: &str) -> Result<String, FunctionError> {
-    let setting = stored.strip_prefix('$').and_then(|rest| rest.rsplit_once('$')?.0.split_once('$'));
+    let setting =
+        stored.strip_prefix('$').and_then(|rest| rest.rsplit_once('$')?.0.split_once('$'));
     let openssl = match setting {
         Some((method @ ("1" | "5" | "6"), salt)) => {
             host.tool("openssl passwd -stdin").args([&format!("-{method}"), "-salt", salt])

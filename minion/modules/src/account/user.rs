@@ -1,11 +1,15 @@
 //! The states `user.*`.
 //!
-//! A new user is added bare and then updated like an old one, so that a run which was killed in between is finished by the next.
+//! A new user is added bare and then updated like an old one, so that a run which was killed in
+//! between is finished by the next.
 
 use super::password::Password;
 use super::{GECOS, Group, Row, Update, User, attributes, name, names, number};
 use crate::host::Permissions;
-use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters};
+use crate::{
+    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State,
+    StateResult, parameters,
+};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -14,20 +18,23 @@ use std::path::Path;
 pub(crate) const STATES: &[State] = &[
     State {
         name: "user.absent",
-        doc: "A user does not exist. purge removes the home directory too, force also a user that is logged in.",
+        doc: "A user does not exist. purge removes the home directory too, \
+              force also a user that is logged in.",
         parameters: parameters!("name, purge=False, force=False, local=False"),
         look: absent,
         watch: None,
     },
     State {
         name: "user.present",
-        doc: "A user exists, with the given attributes. As in Salt, loginclass and win_* mean nothing on Linux.",
+        doc: "A user exists, with the given attributes. \
+              As in Salt, loginclass and win_* mean nothing on Linux.",
         parameters: parameters!(
-            "name, uid=None, gid=None, usergroup=None, groups=None, optional_groups=None, remove_groups=True, \
-             home=None, createhome=True, persist_home=False, password=None, hash_password=False, \
-             enforce_password=True, empty_password=False, shell=None, unique=True, system=False, fullname=None, \
-             roomnumber=None, workphone=None, homephone=None, other=None, loginclass=None, date=None, mindays=None, \
-             maxdays=None, inactdays=None, warndays=None, expire=None, win_homedrive=None, win_profile=None, \
+            "name, uid=None, gid=None, usergroup=None, groups=None, optional_groups=None, \
+             remove_groups=True, home=None, createhome=True, persist_home=False, password=None, \
+             hash_password=False, enforce_password=True, empty_password=False, shell=None, \
+             unique=True, system=False, fullname=None, roomnumber=None, workphone=None, \
+             homephone=None, other=None, loginclass=None, date=None, mindays=None, maxdays=None, \
+             inactdays=None, warndays=None, expire=None, win_homedrive=None, win_profile=None, \
              win_logonscript=None, win_description=None, nologinit=False, allow_uid_change=False, \
              allow_gid_change=False, password_lock=None, local=False"
         ),
@@ -47,18 +54,23 @@ fn present(host: &Host, args: &Args) -> Looked {
         useradd(host, &args)?;
         return Found::differs(
             StateResult::new(format!("User {name} set to be added"), json!({"name": name})),
-            move |host| Ok(StateResult::new(format!("New user {name} created"), create(host, &args)?)),
+            move |host| {
+                Ok(StateResult::new(format!("New user {name} created"), create(host, &args)?))
+            },
         );
     };
     let update = compare(host, &user, &args)?;
     if update.changes.is_empty() {
         return Found::as_wanted(format!("User {name} is present and up to date"));
     }
-    Found::differs(StateResult::new(attributes("user", &update.changes), update.changes.clone()), move |host| {
-        require_groups(host, &args)?;
-        apply(host, &name, &update, &args)?;
-        Ok(StateResult::new(format!("Updated user {name}"), update.changes))
-    })
+    Found::differs(
+        StateResult::new(attributes("user", &update.changes), update.changes.clone()),
+        move |host| {
+            require_groups(host, &args)?;
+            apply(host, &name, &update, &args)?;
+            Ok(StateResult::new(format!("Updated user {name}"), update.changes))
+        },
+    )
 }
 
 fn absent(host: &Host, args: &Args) -> Looked {
@@ -66,16 +78,22 @@ fn absent(host: &Host, args: &Args) -> Looked {
     let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
         return Found::as_wanted(format!("User {name} is not present"));
     };
-    let userdel = host.tool("userdel").args(args.switches(&[("purge", "--remove"), ("force", "--force")])?).arg(&name);
+    let userdel = host
+        .tool("userdel")
+        .args(args.switches(&[("purge", "--remove"), ("force", "--force")])?)
+        .arg(&name);
     let mut changes = json!({&name: "removed"});
     let group = host.group_name(user.gid);
-    Found::differs(StateResult::new(format!("User {name} set for removal"), changes.clone()), move |host| {
-        host.run(&userdel)?.checked()?;
-        if host.gid(&group).is_none() {
-            changes[format!("{group} group")] = json!("removed");
-        }
-        Ok(StateResult::new(format!("Removed user {name}"), changes))
-    })
+    Found::differs(
+        StateResult::new(format!("User {name} set for removal"), changes.clone()),
+        move |host| {
+            host.run(&userdel)?.checked()?;
+            if host.gid(&group).is_none() {
+                changes[format!("{group} group")] = json!("removed");
+            }
+            Ok(StateResult::new(format!("Removed user {name}"), changes))
+        },
+    )
 }
 
 /// Adds the user, and returns its `user.info`.
@@ -115,7 +133,9 @@ fn uid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
 
 fn primary_group(host: &Host, args: &Args) -> Result<Option<String>, ArgumentError> {
     let name = name(args)?;
-    Ok(args.filled_line("gid")?.or((args.flag("usergroup", false)? && host.gid(&name).is_some()).then_some(name)))
+    Ok(args
+        .filled_line("gid")?
+        .or((args.flag("usergroup", false)? && host.gid(&name).is_some()).then_some(name)))
 }
 
 /// `fields`, with those that the arguments name replaced.
@@ -123,7 +143,9 @@ pub(super) fn gecos(mut fields: [String; 5], args: &Args) -> Result<[String; 5],
     for (field, name) in fields.iter_mut().zip(GECOS) {
         let Some(text) = args.line(name)? else { continue };
         if text.contains(':') || (text.contains(',') && name != "other") {
-            return Err(ArgumentError(format!("{name} cannot hold a comma or a colon, as {text:?} does")));
+            return Err(ArgumentError(format!(
+                "{name} cannot hold a comma or a colon, as {text:?} does"
+            )));
         }
         *field = text;
     }
@@ -140,7 +162,10 @@ fn require_groups(host: &Host, args: &Args) -> Result<(), FunctionError> {
     if missing.is_empty() {
         return Ok(());
     }
-    Err(FunctionError::Failed(format!("The following group(s) are not present: {}", missing.join(","))))
+    Err(FunctionError::Failed(format!(
+        "The following group(s) are not present: {}",
+        missing.join(",")
+    )))
 }
 
 fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionError> {
@@ -154,10 +179,18 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
     let gid = primary.as_ref().map_or(Some(user.gid), |group| host.gid(group));
     if let Some(group) = primary.filter(|_| gid != Some(user.gid)) {
         permit("gid", user.gid, &group, args)?;
-        update.add("gid", gid.map_or(json!(group), Value::from), usermod(vec![format!("--gid={group}")]));
+        update.add(
+            "gid",
+            gid.map_or(json!(group), Value::from),
+            usermod(vec![format!("--gid={group}")]),
+        );
     }
     if let Some(groups) = other_groups(host, user, gid, args)? {
-        update.add("groups", groups.clone(), usermod(vec![format!("--groups={}", groups.join(","))]));
+        update.add(
+            "groups",
+            groups.clone(),
+            usermod(vec![format!("--groups={}", groups.join(","))]),
+        );
     }
     let home = args.filled_line("home")?.unwrap_or_else(|| user.home.clone());
     if home != user.home {
@@ -179,19 +212,26 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
     Ok(update)
 }
 
-/// The groups that the user should be a member of, if they differ. Neither its primary group nor its namesake counts.
-fn other_groups(host: &Host, user: &User, primary: Option<u32>, args: &Args) -> Result<Option<Vec<String>>, FunctionError> {
+/// The groups that the user should be a member of, if they differ. Neither its primary group nor
+/// its namesake counts.
+fn other_groups(
+    host: &Host,
+    user: &User,
+    primary: Option<u32>,
+    args: &Args,
+) -> Result<Option<Vec<String>>, FunctionError> {
     let current = user.memberships(host)?;
     let mut wanted = BTreeSet::from_iter(names(args, "groups")?);
     for group in names(args, "optional_groups")? {
         wanted.extend(Group::find(host, &group, false)?.map(|_| group));
     }
-    let is_exact =
-        args.flag("remove_groups", true)? && (args.get("groups").is_some_and(Value::is_array) || !wanted.is_empty());
+    let is_exact = args.flag("remove_groups", true)?
+        && (args.get("groups").is_some_and(Value::is_array) || !wanted.is_empty());
     wanted.extend(current.iter().filter(|group| !is_exact || **group == user.name).cloned());
     // A user that gets another primary group does not lose the files of the old one.
     let former = Group::local(host)?.into_iter().find(|group| group.gid == user.gid);
-    wanted.extend(former.filter(|_| !is_exact && primary != Some(user.gid)).map(|group| group.name));
+    wanted
+        .extend(former.filter(|_| !is_exact && primary != Some(user.gid)).map(|group| group.name));
     let differs = wanted.symmetric_difference(&current).any(|group| host.gid(group) != primary);
     Ok(differs.then(|| wanted.into_iter().collect()))
 }
@@ -201,8 +241,8 @@ fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), FunctionErro
         return Ok(());
     }
     Err(FunctionError::Failed(format!(
-        "Changing {id} ({old} -> {new}) not permitted: set allow_{id}_change to True. Files outside the home directory keep \
-         their owner"
+        "Changing {id} ({old} -> {new}) not permitted: set allow_{id}_change to True. \
+         Files outside the home directory keep their owner"
     )))
 }
 
@@ -212,10 +252,16 @@ fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(),
     if update.changes.contains_key(NO_HOME) {
         let home = Path::new(&user.home);
         home.parent().map(|above| host.create_dirs(above)).transpose()?;
-        host.create_dirs_with(home, Permissions { uid: Some(user.uid), gid: Some(user.gid), mode: Some(0o755) })?;
+        host.create_dirs_with(
+            home,
+            Permissions { uid: Some(user.uid), gid: Some(user.gid), mode: Some(0o755) },
+        )?;
     }
     match compare(host, &user, args)?.changes {
         left if left.is_empty() => Ok(()),
-        left => Err(FunctionError::Failed(format!("These values could not be changed: {}", Value::Object(left)))),
+        left => Err(FunctionError::Failed(format!(
+            "These values could not be changed: {}",
+            Value::Object(left)
+        ))),
     }
 }

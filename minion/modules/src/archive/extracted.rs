@@ -1,15 +1,18 @@
 //! `archive.extracted`.
 //!
-//! Where Salt keeps the archive, this keeps a record with its list: a run that finds every member in place downloads nothing.
+//! Where Salt keeps the archive, this keeps a record with its list: a run that finds every member
+//! in place downloads nothing.
 //!
-//! **Invariant.** The record says "unfinished" while the program unpacks, so half a file that a full disk or a killed run left never
-//! passes for the whole one.
+//! **Invariant.** The record says "unfinished" while the program unpacks, so half a file that a
+//! full disk or a killed run left never passes for the whole one.
 
 use super::format::{Format, Kind, Member, top_level};
 use crate::file::{Ownership, absolute};
 use crate::host::{CACHE_DIR, Permissions, cannot, without_password};
 use crate::source::Origin;
-use crate::{Args, ArgumentError, Change, FunctionError, Fetched, Found, Host, HostMut, Looked, StateResult};
+use crate::{
+    Args, ArgumentError, Change, Fetched, Found, FunctionError, Host, HostMut, Looked, StateResult,
+};
 use serde_json::json;
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
@@ -17,7 +20,8 @@ use std::path::{Path, PathBuf};
 /// The version in the record while an archive is being unpacked.
 const UNFINISHED: &str = "unfinished";
 
-/// What was last unpacked from one source into one directory: a line with its version, and its list.
+/// What was last unpacked from one source into one directory: a line with its version, and its
+/// list.
 struct Record {
     path: PathBuf,
     version: Option<String>,
@@ -37,7 +41,8 @@ struct Extraction {
 
 impl Record {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let key = json!(["name", "source", "options"].map(|argument| args.get(argument))).to_string();
+        let key =
+            json!(["name", "source", "options"].map(|argument| args.get(argument))).to_string();
         let path = PathBuf::from(format!("{CACHE_DIR}/archives/{}", blake3::hash(key.as_bytes())));
         let text = host.read_text(&path)?.unwrap_or_default();
         let (version, list) = text.split_once('\n').unzip();
@@ -71,12 +76,20 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let origin = Origin::choose(host, args)?;
     let format = Format::of(args, origin.file_name())?;
     let owner = Ownership::read(args)?;
-    let lacks_unzip = (format == Format::Zip && host.which("unzip").is_none()).then(|| "unzip is not installed".into());
+    let lacks_unzip = (format == Format::Zip && host.which("unzip").is_none())
+        .then(|| "unzip is not installed".into());
     if let Some(complaint) = origin.lacking(host).or(lacks_unzip) {
         return Found::lacking(complaint);
     }
-    let extraction =
-        Extraction { args: args.clone(), dir: name.into(), origin, format, owner, record, archive: OnceCell::new() };
+    let extraction = Extraction {
+        args: args.clone(),
+        dir: name.into(),
+        origin,
+        format,
+        owner,
+        record,
+        archive: OnceCell::new(),
+    };
     if extraction.origin.is_remote() && !host.is_dir(&extraction.dir) {
         extraction.origin.checksum(host)?;
         return Found::differs(extraction.foretold(), |host| extraction.compare(host)?.act(host));
@@ -100,15 +113,21 @@ impl Extraction {
         let members = self.format.members(&list)?;
         self.check_top_level(&members)?;
         let (is_complete, in_the_way) = self.survey(host, &members)?;
-        let is_outdated = !is_known && self.record.version.is_some() && args.flag("source_hash_update", false)?;
+        let is_outdated =
+            !is_known && self.record.version.is_some() && args.flag("source_hash_update", false)?;
         let foreign = self.foreign(host, &members)?;
-        if !is_complete || is_outdated || self.record.is(UNFINISHED) || args.flag("overwrite", false)? {
+        if !is_complete
+            || is_outdated
+            || self.record.is(UNFINISHED)
+            || args.flag("overwrite", false)?
+        {
             return Found::differs(self.foretold(), move |host| {
                 let report = self.extract(host, &members, in_the_way)?;
                 self.record.write(host, &version, &list).map(|()| report)
             });
         }
-        let changes = if foreign.is_empty() { json!({}) } else { json!({"updated ownership": true}) };
+        let changes =
+            if foreign.is_empty() { json!({}) } else { json!({"updated ownership": true}) };
         let report = StateResult::new("All files in archive are already present", changes);
         if is_known && foreign.is_empty() {
             return Found::as_wanted(report.comment);
@@ -123,7 +142,10 @@ impl Extraction {
     fn foretold(&self) -> StateResult {
         let url = without_password(&self.origin.url);
         let dir = self.dir.display();
-        StateResult::new(format!("Archive {url} would be extracted to {dir}/"), json!({"extracted": url}))
+        StateResult::new(
+            format!("Archive {url} would be extracted to {dir}/"),
+            json!({"extracted": url}),
+        )
     }
 
     /// The archive on this machine, fetched and checked once.
@@ -138,7 +160,8 @@ impl Extraction {
         Ok(self.archive.get_or_init(|| archive))
     }
 
-    /// What tells this archive from an earlier one of the same source. A download without a hash is taken to stay the same.
+    /// What tells this archive from an earlier one of the same source. A download without a hash is
+    /// taken to stay the same.
     fn version(&self, host: &Host) -> Result<String, FunctionError> {
         if let Some(checksum) = self.origin.checksum(host)? {
             return Ok(checksum.digits.clone());
@@ -158,16 +181,23 @@ impl Extraction {
         if top.is_empty() {
             return Err(cannot("extract", without_password(&self.origin.url))("it holds no files"));
         }
-        if self.args.flag("enforce_toplevel", true)? && (count(Kind::Directory) > 1 || count(Kind::File) > 0) {
+        if self.args.flag("enforce_toplevel", true)?
+            && (count(Kind::Directory) > 1 || count(Kind::File) > 0)
+        {
             return Err(FunctionError::Failed(
-                "Archive does not have a single top-level directory: set enforce_toplevel to False".into(),
+                "Archive does not have a single top-level directory: set enforce_toplevel to False"
+                    .into(),
             ));
         }
         Ok(())
     }
 
     /// Whether all members are there, and the paths at which something of another kind is.
-    fn survey(&self, host: &Host, members: &[Member]) -> Result<(bool, Vec<PathBuf>), FunctionError> {
+    fn survey(
+        &self,
+        host: &Host,
+        members: &[Member],
+    ) -> Result<(bool, Vec<PathBuf>), FunctionError> {
         let mut is_complete = true;
         let mut in_the_way = Vec::new();
         for member in members {
@@ -207,13 +237,17 @@ impl Extraction {
         if self.args.filled("enforce_ownership_on").is_some() {
             tops = vec![absolute(host, &self.args, "enforce_ownership_on")?.into()];
             if !tops[0].starts_with(&self.dir) {
-                return Err(
-                    ArgumentError(format!("enforce_ownership_on must be within {}", self.dir.display())).into()
-                );
+                return Err(ArgumentError(format!(
+                    "enforce_ownership_on must be within {}",
+                    self.dir.display()
+                ))
+                .into());
             }
         }
         let mut all = Vec::new();
-        for top in tops.into_iter().filter(|_| self.owner.user.is_some() || self.owner.group.is_some()) {
+        for top in
+            tops.into_iter().filter(|_| self.owner.user.is_some() || self.owner.group.is_some())
+        {
             let Some(found) = host.symlink_metadata(&top)? else { continue };
             all.extend(host.walk(&top, if found.is_dir() { usize::MAX } else { 0 })?);
             all.push((top, found));
@@ -228,19 +262,26 @@ impl Extraction {
     fn give_to_owner(&self, host: &HostMut, paths: &[PathBuf]) -> Result<(), FunctionError> {
         let owner = self.owner.permissions(host)?;
 
-        // A directory comes after its content. Once it is the user's, the hard links in it may be refused.
+        // A directory comes after its content. Once it is the user's, the hard links in it may be
+        // refused.
         let mut paths = Vec::from_iter(paths);
         paths.sort();
         paths.iter().rev().try_for_each(|path| host.set_permissions_below(&self.dir, path, owner))
     }
 
-    fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<StateResult, FunctionError> {
+    fn extract(
+        &self,
+        host: &HostMut,
+        members: &[Member],
+        mut removed: Vec<PathBuf>,
+    ) -> Result<StateResult, FunctionError> {
         let args = &self.args;
         let dir = &self.dir;
         let mut changes = json!({});
         let archive = self.archive(host)?;
         let owner = self.owner.permissions(host)?;
-        let names = super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
+        let names =
+            super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
         self.record.write(host, UNFINISHED, "")?;
         if args.flag("clean_parent", false)? {
             host.remove(dir)?;
@@ -259,7 +300,8 @@ impl Extraction {
         self.format.unpack(host, args, archive.path(), members, dir)?;
         if self.format == Format::Zip && !args.flag("extract_perms", true)? {
             for member in members {
-                let mode = if member.kind == Kind::Directory { 0o777 } else { 0o666 } & !host.umask();
+                let mode =
+                    if member.kind == Kind::Directory { 0o777 } else { 0o666 } & !host.umask();
                 host.set_permissions_below(dir, &dir.join(&member.path), Permissions::mode(mode))?;
             }
         }
@@ -269,6 +311,9 @@ impl Extraction {
             changes["updated ownership"] = true.into();
         }
         changes["extracted_files"] = names;
-        Ok(StateResult::new(format!("{} extracted to {}/", without_password(&self.origin.url), dir.display()), changes))
+        Ok(StateResult::new(
+            format!("{} extracted to {}/", without_password(&self.origin.url), dir.display()),
+            changes,
+        ))
     }
 }

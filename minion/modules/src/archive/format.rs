@@ -32,23 +32,35 @@ impl Format {
     /// The one that `archive_format` names, or else the file's name.
     pub(super) fn of(args: &Args, file_name: &str) -> Result<Self, ArgumentError> {
         let name = file_name.to_lowercase();
-        let mut endings = args.choice("archive_format", &["tar", "zip"])?.into_iter().chain(name.rsplit('.').take(2));
+        let mut endings = args
+            .choice("archive_format", &["tar", "zip"])?
+            .into_iter()
+            .chain(name.rsplit('.').take(2));
         let format = endings.find_map(|ending| match ending {
             "tar" | "tgz" | "tbz" | "tbz2" | "txz" | "tlz" | "tzst" => Some(Self::Tar),
             "zip" => Some(Self::Zip),
             _ => None,
         });
         format.ok_or_else(|| {
-            ArgumentError(format!("the name {file_name:?} does not tell the format: set archive_format to tar or zip"))
+            ArgumentError(format!(
+                "the name {file_name:?} does not tell the format: set archive_format to tar or zip"
+            ))
         })
     }
 
     /// The program's list of an archive, with the names that `options` would unpack it to.
-    pub(super) fn list(self, host: &Host, args: &Args, archive: &Path) -> Result<String, FunctionError> {
+    pub(super) fn list(
+        self,
+        host: &Host,
+        args: &Args,
+        archive: &Path,
+    ) -> Result<String, FunctionError> {
         let program = match self {
             Self::Tar => {
                 let more = match args.filled_text("list_options")? {
-                    Some(line) if !line.starts_with('-') => vec![format!("--use-compress-program={line}")],
+                    Some(line) if !line.starts_with('-') => {
+                        vec![format!("--use-compress-program={line}")]
+                    }
                     _ => args.words("list_options")?,
                 };
                 tar(args, archive)?.args(more).args([
@@ -63,15 +75,20 @@ impl Format {
         host.query(&program)?.checked()
     }
 
-    /// Reads such a list. An archive with a member that would land outside its directory is refused as a whole.
+    /// Reads such a list. An archive with a member that would land outside its directory is refused
+    /// as a whole.
     pub(super) fn members(self, list: &str) -> Result<Vec<Member>, FunctionError> {
         let mut members = Vec::new();
         for line in list.lines() {
             let (path, kind) = match self {
-                Self::Zip => (line.into(), if line.ends_with('/') { Kind::Directory } else { Kind::File }),
+                Self::Zip => {
+                    (line.into(), if line.ends_with('/') { Kind::Directory } else { Kind::File })
+                }
                 Self::Tar if line.starts_with('V') => continue,
                 Self::Tar if line.starts_with('d') => (unquoted(line), Kind::Directory),
-                Self::Tar => (unquoted(line), if line.starts_with('l') { Kind::Link } else { Kind::File }),
+                Self::Tar => {
+                    (unquoted(line), if line.starts_with('l') { Kind::Link } else { Kind::File })
+                }
             };
             if path.has_root() || path.components().any(|part| part == Component::ParentDir) {
                 return Err(FunctionError::Failed(format!(
@@ -79,7 +96,8 @@ impl Format {
                     path.display()
                 )));
             }
-            let path: PathBuf = path.components().filter(|part| *part != Component::CurDir).collect();
+            let path: PathBuf =
+                path.components().filter(|part| *part != Component::CurDir).collect();
             members.extend(path.file_name().is_some().then_some(Member { path, kind }));
         }
         Ok(members)
@@ -97,20 +115,31 @@ impl Format {
         let program = match self {
             Self::Tar => tar(args, archive)?.arg("-x"),
             Self::Zip => {
-                // In the environment, where other users cannot read it; always one, so that unzip never asks.
+                // In the environment, where other users cannot read it; always one, so that unzip
+                // never asks.
                 let password = args.filled_text("password")?.unwrap_or_else(|| "none".into());
-                let password = if password.contains(char::is_whitespace) || password.starts_with('"') {
-                    format!("-P \"{}\"", password.replace('\\', r"\\").replace('"', "\\\""))
-                } else {
-                    format!("-P {password}")
-                };
+                let password =
+                    if password.contains(char::is_whitespace) || password.starts_with('"') {
+                        format!("-P \"{}\"", password.replace('\\', r"\\").replace('"', "\\\""))
+                    } else {
+                        format!("-P {password}")
+                    };
                 let excluded = super::names(args, "excludes")?;
-                let unzip = unzip().env("UNZIP", password).arg("-o").args(args.words("options")?).args(["-d", "."]);
-                unzip.path_arg("", archive, Access::Open).args((!excluded.is_empty()).then_some("-x")).args(excluded)
+                let unzip = unzip()
+                    .env("UNZIP", password)
+                    .arg("-o")
+                    .args(args.words("options")?)
+                    .args(["-d", "."]);
+                unzip
+                    .path_arg("", archive, Access::Open)
+                    .args((!excluded.is_empty()).then_some("-x"))
+                    .args(excluded)
             }
         };
-        let program = program.uses(parents(members.iter().map(|member| member.path.as_path())), Access::ByName);
-        let program = program.runas(args.text("runas")?).cwd(Some(host.followed(dir).display().to_string()));
+        let program = program
+            .uses(parents(members.iter().map(|member| member.path.as_path())), Access::ByName);
+        let program =
+            program.runas(args.text("runas")?).cwd(Some(host.followed(dir).display().to_string()));
         host.run(&program)?.checked().map(drop)
     }
 }
@@ -131,17 +160,28 @@ pub(super) fn top_level(members: &[Member]) -> Vec<Member> {
     members.iter().map(top).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Returns the directories that hold `members`. An archive need not list them, and the programs write through a link in their place.
+/// Returns the directories that hold `members`. An archive need not list them, and the programs
+/// write through a link in their place.
 pub(super) fn parents<'a>(members: impl Iterator<Item = &'a Path>) -> BTreeSet<&'a Path> {
-    members.filter_map(Path::parent).map(|parent| parent.strip_prefix("/").unwrap_or(parent)).collect()
+    members
+        .filter_map(Path::parent)
+        .map(|parent| parent.strip_prefix("/").unwrap_or(parent))
+        .collect()
 }
 
-/// The words of `options`, without the short options in `dropped`. A first word of letters, such as `xzf`, gets a dash.
+/// The words of `options`, without the short options in `dropped`. A first word of letters, such as
+/// `xzf`, gets a dash.
 pub(super) fn tar_options(args: &Args, dropped: &str) -> Result<Vec<String>, ArgumentError> {
     let mut words = args.words("options")?;
     for (at, word) in words.iter_mut().enumerate() {
-        let letters = if matches!(word.as_str(), "--extract" | "--get") { Some("x") } else { word.strip_prefix('-') };
-        if let Some(letters) = letters.or((at == 0).then_some(word)).filter(|it| it.chars().all(char::is_alphabetic)) {
+        let letters = if matches!(word.as_str(), "--extract" | "--get") {
+            Some("x")
+        } else {
+            word.strip_prefix('-')
+        };
+        if let Some(letters) =
+            letters.or((at == 0).then_some(word)).filter(|it| it.chars().all(char::is_alphabetic))
+        {
             *word = format!("-{}", letters.replace(|letter| dropped.contains(letter), ""));
         }
     }
@@ -168,7 +208,9 @@ pub(super) fn unquoted(line: &str) -> PathBuf {
         let (byte, len) = match rest {
             [] | [b'"', ..] => return OsString::from_vec(name).into(),
             [b'\\', a @ b'0'..=b'3', b, c, ..] => ((a & 7) << 6 | (b & 7) << 3 | c & 7, 4),
-            [b'\\', sign, ..] => ((7..).zip(b"abtnvfr").find(|it| it.1 == sign).map_or(*sign, |it| it.0), 2),
+            [b'\\', sign, ..] => {
+                ((7..).zip(b"abtnvfr").find(|it| it.1 == sign).map_or(*sign, |it| it.0), 2)
+            }
             [byte, ..] => (*byte, 1),
         };
         name.push(byte);

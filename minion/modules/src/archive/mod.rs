@@ -1,13 +1,17 @@
 //! `archive.*`: tar and zip files, by the host's programs.
 //!
-//! **It refuses** rar, and in the execution functions every option that could run a command. A state may pass any: its tree is trusted.
+//! **It refuses** rar, and in the execution functions every option that could run a command. A
+//! state may pass any: its tree is trusted.
 
 mod extracted;
 mod format;
 
 use crate::args::check_options;
 use crate::file::absolute;
-use crate::{Access, Args, ArgumentError, FunctionError, Function, Host, HostMut, Outcomes, Program, State, parameters};
+use crate::{
+    Access, Args, ArgumentError, Function, FunctionError, Host, HostMut, Outcomes, Program, State,
+    parameters,
+};
 use format::{Format, Kind, Member};
 use saltern_wire::Value;
 use saltern_wire::target::Glob;
@@ -18,12 +22,14 @@ pub(super) const STATES: &[State] = &[State {
     name: "archive.extracted",
     doc: "Unpacks a tar or zip file into a directory, unless all its members are there.",
     parameters: parameters!(
-        "name, source, source_hash=None, source_hash_name=None, source_hash_update=False, skip_files_list_verify=False, \
-         skip_verify=False, password=None, options=None, list_options=None, force=False, overwrite=False, clean=False, \
-         clean_parent=False, user=None, group=None, if_missing=None, trim_output=False, use_cmd_unzip=None, \
-         extract_perms=True, enforce_toplevel=True, enforce_ownership_on=None, archive_format=None, use_etag=False, \
-         signature=None, source_hash_sig=None, signed_by_any=None, signed_by_all=None, keyring=None, gnupghome=None, \
-         sig_backend='gpg', **kwargs"
+        "name, source, source_hash=None, source_hash_name=None, source_hash_update=False, \
+         skip_files_list_verify=False, skip_verify=False, password=None, options=None, \
+         list_options=None, force=False, overwrite=False, clean=False, clean_parent=False, \
+         user=None, group=None, if_missing=None, trim_output=False, use_cmd_unzip=None, \
+         extract_perms=True, enforce_toplevel=True, enforce_ownership_on=None, \
+         archive_format=None, use_etag=False, signature=None, source_hash_sig=None, \
+         signed_by_any=None, signed_by_all=None, keyring=None, gnupghome=None, sig_backend='gpg', \
+         **kwargs"
     ),
     look: extracted::look,
     watch: None,
@@ -32,12 +38,8 @@ pub(super) const STATES: &[State] = &[State {
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::writes("archive.cmd_unzip", unzip),
     Function::writes("archive.cmd_zip", zip),
-    Function::writes("archive.gunzip", |host, args| {
-        gzip(host, args, "gunzip", "gzipfile")
-    }),
-    Function::writes("archive.gzip", |host, args| {
-        gzip(host, args, "gzip", "sourcefile")
-    }),
+    Function::writes("archive.gunzip", |host, args| gzip(host, args, "gunzip", "gzipfile")),
+    Function::writes("archive.gzip", |host, args| gzip(host, args, "gzip", "sourcefile")),
     Function::reads("archive.list", list),
     Function::writes("archive.tar", tar),
     Function::writes("archive.unzip", unzip),
@@ -71,7 +73,9 @@ fn sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
         let pattern = Path::new(&base).join(&name);
         let is_pattern = pattern.has_root() && name.contains(['*', '?', '[']);
         let found = if is_pattern { host.glob(&pattern.to_string_lossy())? } else { Vec::new() };
-        words.extend(found.iter().map(|path| path.strip_prefix(&base).unwrap_or(path).display().to_string()));
+        words.extend(
+            found.iter().map(|path| path.strip_prefix(&base).unwrap_or(path).display().to_string()),
+        );
         words.extend(found.is_empty().then_some(name));
     }
     Ok(words)
@@ -84,17 +88,28 @@ fn run(host: &HostMut, args: &Args, program: Program) -> Result<String, Function
 }
 
 fn lines(host: &HostMut, args: &Args, program: Program) -> Outcomes {
-    let program = Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program };
+    let program =
+        Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program };
     Ok(Value::from_iter(run(host, args, program)?.lines()).into())
 }
 
 fn tar(host: &HostMut, args: &Args) -> Outcomes {
     let options = format::tar_options(args, "f")?;
-    let long =
-        ["exclude", "strip-components", "zstd", "numeric-owner", "no-same-owner", "one-file-system", "acls", "xattrs"];
+    let long = [
+        "exclude",
+        "strip-components",
+        "zstd",
+        "numeric-owner",
+        "no-same-owner",
+        "one-file-system",
+        "acls",
+        "xattrs",
+    ];
     check_options(&options, "cxtrudvzjJaphkmoS", &long)?;
     let has = |letters: &str| {
-        options.iter().any(|option| !option.starts_with("--") && option.contains(|letter| letters.contains(letter)))
+        options.iter().any(|option| {
+            !option.starts_with("--") && option.contains(|letter| letters.contains(letter))
+        })
     };
 
     // With -a, the name of the archive chooses its compression.
@@ -104,7 +119,8 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
         (true, false) => Access::Create,
         (false, _) => Access::Open,
     };
-    let mut tar = Program::new("tar").arg("--force-local").path_arg("--file=", &tarfile, tarfile_access);
+    let mut tar =
+        Program::new("tar").arg("--force-local").path_arg("--file=", &tarfile, tarfile_access);
 
     let dest = args.text("dest")?;
     if let Some(dest) = &dest {
@@ -125,7 +141,11 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
 }
 
 /// Returns the names under which `tar` with these options would extract the members of `tarfile`.
-fn members_to_extract(host: &HostMut, args: &Args, tarfile: &str) -> Result<Vec<PathBuf>, FunctionError> {
+fn members_to_extract(
+    host: &HostMut,
+    args: &Args,
+    tarfile: &str,
+) -> Result<Vec<PathBuf>, FunctionError> {
     let list = Program::new("tar")
         .arg("--force-local")
         .path_arg("--file=", tarfile, Access::Open)
@@ -142,7 +162,10 @@ fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> Outcomes 
     lines(
         host,
         args,
-        Program::new(program).args(options).path_arg("", &file, Access::Entry).uses([file], Access::ByName),
+        Program::new(program)
+            .args(options)
+            .path_arg("", &file, Access::Entry)
+            .uses([file], Access::ByName),
     )
 }
 
@@ -162,8 +185,13 @@ fn unzip(host: &HostMut, args: &Args) -> Outcomes {
     let dir = absolute(host, args, "dest")?;
     let members = Format::Zip.members(&Format::Zip.list(host, args, archive.path())?)?;
     let excluded: Vec<Glob> = names(args, "excludes")?.iter().map(|name| Glob::new(name)).collect();
-    let names =
-        trimmed(args, members.iter().map(Member::name).filter(|name| !excluded.iter().any(|glob| glob.matches(name))))?;
+    let names = trimmed(
+        args,
+        members
+            .iter()
+            .map(Member::name)
+            .filter(|name| !excluded.iter().any(|glob| glob.matches(name))),
+    )?;
     let mkdir = Program::new("mkdir").arg("-p").path_arg("", host.path(&dir), Access::ByName);
     host.run(&mkdir.runas(args.text("runas")?))?.checked()?;
     Format::Zip.unpack(host, args, archive.path(), &members, dir.as_ref())?;
@@ -173,7 +201,8 @@ fn unzip(host: &HostMut, args: &Args) -> Outcomes {
 fn list(host: &Host, args: &Args) -> Outcomes {
     let name = args.required_text("name")?;
     let format = Format::of(args, name.split('?').next().unwrap_or(&name))?;
-    let mut members = format.members(&format.list(host, args, host.fetch(&name, args.saltenv())?.path())?)?;
+    let mut members =
+        format.members(&format.list(host, args, host.fetch(&name, args.saltenv())?.path())?)?;
     let stripped = args.integer("strip_components")?.unwrap_or(0);
     members.iter_mut().for_each(|member| member.path = member.path.iter().skip(stripped).collect());
     members.retain(|member| member.path.file_name().is_some());
@@ -183,7 +212,8 @@ fn list(host: &Host, args: &Args) -> Outcomes {
     }
     let mut lists = json!({});
     for (prefix, members) in [("", &members), ("top_level_", &format::top_level(&members))] {
-        for (key, kind) in [("dirs", Kind::Directory), ("files", Kind::File), ("links", Kind::Link)] {
+        for (key, kind) in [("dirs", Kind::Directory), ("files", Kind::File), ("links", Kind::Link)]
+        {
             lists[format!("{prefix}{key}")] =
                 members.iter().filter(|member| member.kind == kind).map(Member::name).collect();
         }

@@ -1,7 +1,7 @@
 //! `cmd.*`: commands of the host.
 //!
-//! **Invariants.** The command's exit code is the return's retcode; one that was killed by a signal has the signal's number,
-//! negative, as in Salt.
+//! **Invariants.** The command's exit code is the return's retcode; one that was killed by a signal
+//! has the signal's number, negative, as in Salt.
 
 pub(crate) mod script;
 mod states;
@@ -9,7 +9,7 @@ mod states;
 pub(super) use states::STATES;
 
 use crate::process::{self, PATH, Program, Ran};
-use crate::{Args, ArgumentError, Context, FunctionError, Function, HostMut, Outcomes, Returned};
+use crate::{Args, ArgumentError, Context, Function, FunctionError, HostMut, Outcomes, Returned};
 use futures::FutureExt;
 use saltern_wire::Value;
 use serde_json::json;
@@ -92,8 +92,9 @@ fn returned(args: &Args, ran: &Ran, value: Value) -> Outcomes {
 
 /// Turns the exit code into 0 where `success_*` or `ignore_timeout` excuses it.
 fn judged(args: &Args, ran: Ran) -> Result<Ran, ArgumentError> {
-    let says =
-        |output: &str, argument| args.texts(argument).map(|texts| texts.iter().any(|text| output.contains(text)));
+    let says = |output: &str, argument| {
+        args.texts(argument).map(|texts| texts.iter().any(|text| output.contains(text)))
+    };
     let is_excused = if ran.timed_out {
         args.flag("ignore_timeout", false)?
     } else {
@@ -134,7 +135,8 @@ async fn run(context: Context, args: Args) -> Outcomes {
 }
 
 async fn run_all(context: Context, args: Args) -> Outcomes {
-    let ran = judged(&args, process::run(&context, &program(&context, &args, words(&args)?)?).await?)?;
+    let ran =
+        judged(&args, process::run(&context, &program(&context, &args, words(&args)?)?).await?)?;
     returned(&args, &ran, ran.to_value())
 }
 
@@ -147,7 +149,8 @@ async fn run_bg(context: Context, args: Args) -> Outcomes {
     let program = program(&context, &args, words(&args)?)?;
     if program.stdin.is_some() || program.timeout.is_some() {
         return Err(ArgumentError(
-            "a command in the background has no stdin and no timeout: use cmd.run with --async".into(),
+            "a command in the background has no stdin and no timeout: use cmd.run with --async"
+                .into(),
         )
         .into());
     }

@@ -1,7 +1,7 @@
 //! Scripts: fetched, perhaps rendered, and run from a temporary file that only their user can read.
 
 use crate::host::{Permissions, cannot};
-use crate::paths::{UnsafePathError, TemporaryFile};
+use crate::paths::{TemporaryFile, UnsafePathError};
 use crate::source::Origin;
 use crate::{Args, FunctionError, Host, Program};
 use saltern_wire::Value;
@@ -10,7 +10,10 @@ use std::path::Path;
 
 /// The content of the script that `source` names.
 pub(crate) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, FunctionError> {
-    let origin = Origin::choose(host, &args.clone().with("skip_verify", args.filled("source_hash").is_none()))?;
+    let origin = Origin::choose(
+        host,
+        &args.clone().with("skip_verify", args.filled("source_hash").is_none()),
+    )?;
     match args.filled("template") {
         Some(_) => Ok(origin.render(host, args.keywords().clone())?.into()),
         None => origin.fetch(host)?.bytes(),
@@ -19,9 +22,13 @@ pub(crate) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, FunctionError
 
 /// Writes a script for the user of `program`.
 ///
-/// The script goes into `cwd`, which is the way round a `/tmp` with `noexec`. If another user could replace it there, it goes into
-/// the temporary directory.
-pub(super) fn write(host: &Host, program: &Program, content: &[u8]) -> Result<TemporaryFile, FunctionError> {
+/// The script goes into `cwd`, which is the way round a `/tmp` with `noexec`. If another user could
+/// replace it there, it goes into the temporary directory.
+pub(super) fn write(
+    host: &Host,
+    program: &Program,
+    content: &[u8],
+) -> Result<TemporaryFile, FunctionError> {
     let uid = program.runas.as_ref().and_then(|user| host.uid(user));
     let write_into = |directory: &Path| -> std::io::Result<TemporaryFile> {
         let (script, mut file) = TemporaryFile::create(directory, "", uid, uid)?;
@@ -40,12 +47,23 @@ pub(super) fn write(host: &Host, program: &Program, content: &[u8]) -> Result<Te
     write_into(&directory).map_err(cannot("write the script to", &directory))
 }
 
-/// The words of `args`, which is a list or a line. No shell reads them: the right to run one script is no right to run more.
+/// The words of `args`, which is a list or a line. No shell reads them: the right to run one script
+/// is no right to run more.
 pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
-    Ok(if args.get("args").is_some_and(Value::is_array) { args.texts("args")? } else { args.words("args")? })
+    Ok(if args.get("args").is_some_and(Value::is_array) {
+        args.texts("args")?
+    } else {
+        args.words("args")?
+    })
 }
 
-/// Lets `shell`, which ends in `-c`, run a script with `words` as they are and with `line` as the shell reads it.
-pub(super) fn command(shell: Program, script: &TemporaryFile, line: &str, words: Vec<String>) -> Program {
+/// Lets `shell`, which ends in `-c`, run a script with `words` as they are and with `line` as the
+/// shell reads it.
+pub(super) fn command(
+    shell: Program,
+    script: &TemporaryFile,
+    line: &str,
+    words: Vec<String>,
+) -> Program {
     shell.arg(format!(r#""$0" "$@" {line}"#)).arg(script.path().to_string_lossy()).args(words)
 }

@@ -58,16 +58,29 @@ impl Table {
 
     /// The job with this identifier, or else one without any that has this command.
     pub(super) fn position(&self, command: &str, identifier: Option<&str>) -> Option<usize> {
-        let identified =
-            self.jobs.iter().position(|job| identifier.is_some() && job.identifier.as_deref() == identifier);
-        identified.or_else(|| self.jobs.iter().position(|job| job.identifier.is_none() && job.command == command))
+        let identified = self
+            .jobs
+            .iter()
+            .position(|job| identifier.is_some() && job.identifier.as_deref() == identifier);
+        identified.or_else(|| {
+            self.jobs.iter().position(|job| job.identifier.is_none() && job.command == command)
+        })
     }
 
     pub(super) fn text(&self) -> String {
         let variables = self.variables.iter().map(|(name, value)| format!("{name}={value}"));
-        let (special, timed): (Vec<&Job>, Vec<&Job>) = self.jobs.iter().partition(|job| job.is_special());
+        let (special, timed): (Vec<&Job>, Vec<&Job>) =
+            self.jobs.iter().partition(|job| job.is_special());
         let jobs = timed.into_iter().chain(special).map(Job::to_string);
-        file_of(self.own.iter().cloned().chain([MARK.into()]).chain(variables).chain(jobs).chain(self.strays.clone()))
+        file_of(
+            self.own
+                .iter()
+                .cloned()
+                .chain([MARK.into()])
+                .chain(variables)
+                .chain(jobs)
+                .chain(self.strays.clone()),
+        )
     }
 }
 
@@ -106,12 +119,19 @@ impl Job {
 impl fmt::Display for Job {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let comment = self.comment.iter().map(|comment| comment.replace('\n', "\n# "));
-        let head: Vec<String> =
-            comment.chain(self.identifier.iter().map(|name| format!("{IDENTIFIER}{name}"))).collect();
+        let head: Vec<String> = comment
+            .chain(self.identifier.iter().map(|name| format!("{IDENTIFIER}{name}")))
+            .collect();
         if !head.is_empty() {
             writeln!(out, "# {}", head.join(" "))?;
         }
-        write!(out, "{}{} {}", if self.disabled { DISABLED } else { "" }, self.times.join(" "), self.command)
+        write!(
+            out,
+            "{}{} {}",
+            if self.disabled { DISABLED } else { "" },
+            self.times.join(" "),
+            self.command
+        )
     }
 }
 

@@ -1,15 +1,26 @@
 //! Whether a container has the settings that the daemon would give a new one.
 //!
-//! A setting that the state leaves out has to be the image's, or empty: taking `privileged` out of a state takes it from the container.
+//! A setting that the state leaves out has to be the image's, or empty: taking `privileged` out of
+//! a state takes it from the container.
 
 use super::settings::{CONFIG, HOST_CONFIG};
 use super::values::items;
 use saltern_host::python;
 use serde_json::{Value, json};
 
-/// Fields that the daemon fills by its own configuration. Only what a state says of them is compared.
-const FILLED_BY_DAEMON: [&str; 9] =
-    ["CgroupnsMode", "Hostname", "Isolation", "LogConfig", "MacAddress", "MemorySwap", "Runtime", "ShmSize", "Ulimits"];
+/// Fields that the daemon fills by its own configuration. Only what a state says of them is
+/// compared.
+const FILLED_BY_DAEMON: [&str; 9] = [
+    "CgroupnsMode",
+    "Hostname",
+    "Isolation",
+    "LogConfig",
+    "MacAddress",
+    "MemorySwap",
+    "Runtime",
+    "ShmSize",
+    "Ulimits",
+];
 
 /// What inspecting a container would show that is created from `body` and `image`.
 pub(super) fn expected(body: &Value, image: &Value) -> Value {
@@ -17,19 +28,26 @@ pub(super) fn expected(body: &Value, image: &Value) -> Value {
     for (field, inherited) in image["Config"].as_object().into_iter().flatten() {
         match field.as_str() {
             "Env" => {
-                let name = |variable: &Value| python::text(variable).split('=').next().map(str::to_owned);
+                let name =
+                    |variable: &Value| python::text(variable).split('=').next().map(str::to_owned);
                 let own = items(&body[field]);
                 let mut others = items(inherited);
                 others.retain(|other| own.iter().all(|own| name(own) != name(other)));
                 config[field] = [own, others].concat().into();
             }
             "ExposedPorts" | "Healthcheck" | "Labels" | "Volumes" => {
-                config[field] =
-                    [inherited, &body[field]].into_iter().filter_map(Value::as_object).cloned().flatten().collect();
+                config[field] = [inherited, &body[field]]
+                    .into_iter()
+                    .filter_map(Value::as_object)
+                    .cloned()
+                    .flatten()
+                    .collect();
             }
             "Cmd" if python::is_true(&body["Entrypoint"]) => {}
             "Entrypoint" if !body[field].is_null() => {}
-            "Cmd" | "Entrypoint" | "StopSignal" | "User" | "WorkingDir" if !python::is_true(&body[field]) => {
+            "Cmd" | "Entrypoint" | "StopSignal" | "User" | "WorkingDir"
+                if !python::is_true(&body[field]) =>
+            {
                 config[field] = inherited.clone();
             }
             _ => {}
@@ -41,12 +59,18 @@ pub(super) fn expected(body: &Value, image: &Value) -> Value {
 /// The old and the new value of each field that differs, by section.
 pub(super) fn differences(found: &Value, expected: &Value) -> Value {
     let mut changes = json!({});
-    let further = expected["HostConfig"].as_object().into_iter().flatten().map(|(field, _)| field.as_str());
-    let host_fields = HOST_CONFIG.iter().map(|setting| setting.1).chain(further).map(|field| ("HostConfig", field));
+    let further =
+        expected["HostConfig"].as_object().into_iter().flatten().map(|(field, _)| field.as_str());
+    let host_fields = HOST_CONFIG
+        .iter()
+        .map(|setting| setting.1)
+        .chain(further)
+        .map(|field| ("HostConfig", field));
     for (section, field) in CONFIG.iter().map(|setting| ("Config", setting.1)).chain(host_fields) {
         let [old, new] = [found, expected].map(|container| plain(container, section, field));
         if !if FILLED_BY_DAEMON.contains(&field) { includes(&old, &new) } else { old == new } {
-            changes[section][field] = json!({"old": found[section][field], "new": expected[section][field]});
+            changes[section][field] =
+                json!({"old": found[section][field], "new": expected[section][field]});
         }
     }
     changes
@@ -60,16 +84,26 @@ fn plain(container: &Value, section: &str, field: &str) -> Value {
     let entries = || value.as_object().into_iter().flatten();
     let last = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
     essence(&match field {
-        "Cmd" | "Entrypoint" | "Dns" | "DnsSearch" if python::is_true(value) => return value.clone(),
-        "Labels" | "Tmpfs" | "ExposedPorts" => entries().map(|(name, value)| format!("{name}={value}")).collect(),
+        "Cmd" | "Entrypoint" | "Dns" | "DnsSearch" if python::is_true(value) => {
+            return value.clone();
+        }
+        "Labels" | "Tmpfs" | "ExposedPorts" => {
+            entries().map(|(name, value)| format!("{name}={value}")).collect()
+        }
         "PortBindings" => entries().map(|(port, to)| json!({"port": port, "to": to})).collect(),
         "Volumes" => {
             let binds = items(&host_config["Binds"]);
-            let is_bound = |path: &str| binds.iter().any(|bind| python::text(bind).split(':').nth(1) == Some(path));
+            let is_bound = |path: &str| {
+                binds.iter().any(|bind| python::text(bind).split(':').nth(1) == Some(path))
+            };
             entries().map(|(path, _)| path.as_str()).filter(|path| !is_bound(path)).collect()
         }
-        "Links" => texts().map(|link| link.split(':').map(last).collect::<Vec<_>>().join(":")).collect(),
-        "CapAdd" | "CapDrop" => texts().map(|name| name.to_uppercase().replace("CAP_", "")).collect(),
+        "Links" => {
+            texts().map(|link| link.split(':').map(last).collect::<Vec<_>>().join(":")).collect()
+        }
+        "CapAdd" | "CapDrop" => {
+            texts().map(|name| name.to_uppercase().replace("CAP_", "")).collect()
+        }
         "SecurityOpt"
             if host_config["Privileged"] == true
                 || host_config["PidMode"] == "host"
@@ -91,7 +125,10 @@ pub(super) fn essence(value: &Value) -> Value {
         list.sort_by_cached_key(Value::to_string);
         list.into()
     } else if let Some(map) = value.as_object() {
-        map.iter().map(|(key, value)| (key, essence(value))).filter(|(_, value)| !value.is_null()).collect()
+        map.iter()
+            .map(|(key, value)| (key, essence(value)))
+            .filter(|(_, value)| !value.is_null())
+            .collect()
     } else {
         value.clone()
     };
@@ -104,7 +141,9 @@ pub(super) fn includes(found: &Value, wanted: &Value) -> bool {
     match wanted {
         Value::Null => true,
         Value::Object(map) => map.iter().all(|(key, value)| includes(&found[key], value)),
-        Value::Array(list) => list.iter().all(|item| items(found).iter().any(|other| includes(other, item))),
+        Value::Array(list) => {
+            list.iter().all(|item| items(found).iter().any(|other| includes(other, item)))
+        }
         Value::Bool(_) | Value::Number(_) | Value::String(_) => found == wanted,
     }
 }

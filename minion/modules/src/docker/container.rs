@@ -1,12 +1,12 @@
 //! `docker_container.*`.
 //!
-//! **Invariants.** A container makes way only once its successor has been created and connected, under a name of its own which the next
-//! run clears. Volumes are never removed.
+//! **Invariants.** A container makes way only once its successor has been created and connected,
+//! under a name of its own which the next run clears. Volumes are never removed.
 
 use super::daemon::{self, Daemon, id};
 use super::endpoints::Endpoints;
 use super::{compare, settings};
-use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, StateResult};
+use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, StateResult};
 use serde_json::{Value, json};
 
 /// What a state asks of a container.
@@ -53,15 +53,24 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("{subject} is already configured as specified"));
     }
     match old {
-        Some(old) if !replaces => Found::to_be(&subject, "updated", changes, move |host| wanted.keep(host, &old)),
+        Some(old) if !replaces => {
+            Found::to_be(&subject, "updated", changes, move |host| wanted.keep(host, &old))
+        }
         _ => {
             let verb = if old.is_some() { "replaced" } else { "created" };
-            Found::differs(StateResult::new(format!("{subject} is set to be {verb}"), changes.clone()), move |host| {
-                if image.is_none() {
-                    host.execute(&wanted.daemon.client(host).args(["pull", &wanted.image]))?;
-                }
-                wanted.replace(host, old.as_ref(), StateResult::new(format!("{subject} has been {verb}"), changes))
-            })
+            Found::differs(
+                StateResult::new(format!("{subject} is set to be {verb}"), changes.clone()),
+                move |host| {
+                    if image.is_none() {
+                        host.execute(&wanted.daemon.client(host).args(["pull", &wanted.image]))?;
+                    }
+                    wanted.replace(
+                        host,
+                        old.as_ref(),
+                        StateResult::new(format!("{subject} has been {verb}"), changes),
+                    )
+                },
+            )
         }
     }
 }
@@ -72,9 +81,16 @@ pub(super) fn watched(host: &Host, args: &Args) -> Looked {
         return running(host, &args.clone().with("force", true));
     }
     let Wanted { daemon, name, .. } = Wanted::read(host, args)?;
-    Found::to_be(&format!("Container '{name}'"), &format!("sent {signal}"), json!({"signal": signal}), move |host| {
-        daemon.post(host, &format!("/containers/{name}/kill?signal={signal}"), &Value::Null).map(drop)
-    })
+    Found::to_be(
+        &format!("Container '{name}'"),
+        &format!("sent {signal}"),
+        json!({"signal": signal}),
+        move |host| {
+            daemon
+                .post(host, &format!("/containers/{name}/kill?signal={signal}"), &Value::Null)
+                .map(drop)
+        },
+    )
 }
 
 impl Wanted {
@@ -90,10 +106,13 @@ impl Wanted {
         })
     }
 
-    /// Refuses a bind mount whose source another user has redirected. The daemon would follow any link.
+    /// Refuses a bind mount whose source another user has redirected. The daemon would follow any
+    /// link.
     fn check_bind_sources(&self, host: &Host) -> Result<(), FunctionError> {
         let binds = self.body["HostConfig"]["Binds"].as_array().into_iter().flatten();
-        for source in binds.filter_map(|bind| bind.as_str()?.split(':').next()).filter(|source| source.starts_with('/'))
+        for source in binds
+            .filter_map(|bind| bind.as_str()?.split(':').next())
+            .filter(|source| source.starts_with('/'))
         {
             // The daemon may reach what a minion that is not root cannot.
             if let Err(error) = host.resolver().follow(source.as_ref())
@@ -111,28 +130,47 @@ impl Wanted {
         if self.starts { self.start(host, container) } else { Ok(()) }
     }
 
-    fn replace(&self, host: &HostMut, old: Option<&Value>, mut report: StateResult) -> Result<StateResult, FunctionError> {
+    fn replace(
+        &self,
+        host: &HostMut,
+        old: Option<&Value>,
+        mut report: StateResult,
+    ) -> Result<StateResult, FunctionError> {
         let daemon = &self.daemon;
         let new = self.create_successor(host)?;
         if let Some(old) = old {
-            // The daemon drops settings that the kernel lacks. For these a container would be replaced at every run.
+            // The daemon drops settings that the kernel lacks. For these a container would be
+            // replaced at every run.
             if is_in_vain(&report.changes, old, &new) {
                 daemon.delete(host, &format!("/containers/{}?v=true", id(&new)))?;
                 self.keep(host, old)?;
-                let settings = report.changes.as_object_mut().and_then(|changes| changes.shift_remove("container"));
-                let comment =
-                    format!("Container '{}' stays: the daemon ignores {}", self.name, settings.unwrap_or_default());
+                let settings = report
+                    .changes
+                    .as_object_mut()
+                    .and_then(|changes| changes.shift_remove("container"));
+                let comment = format!(
+                    "Container '{}' stays: the daemon ignores {}",
+                    self.name,
+                    settings.unwrap_or_default()
+                );
                 return Ok(StateResult { comment, ..report });
             }
             stop(host, daemon, old, self.shutdown_timeout_s)?;
             remove(host, daemon, old)?;
             report.changes["container_id"]["removed"] = json!([id(old)]);
         }
-        daemon.post(host, &format!("/containers/{}/rename?name={}", id(&new), self.name), &Value::Null)?;
+        daemon.post(
+            host,
+            &format!("/containers/{}/rename?name={}", id(&new), self.name),
+            &Value::Null,
+        )?;
         report.changes["container_id"]["added"] = id(&new).into();
         // As in Salt, `start: False` still lets a container run once.
         match (self.starts || old.is_none()).then(|| self.start(host, &new)) {
-            Some(Err(failure)) => Ok(StateResult { comment: format!("{}. {failure}", report.comment), ..report }.failed()),
+            Some(Err(failure)) => {
+                Ok(StateResult { comment: format!("{}. {failure}", report.comment), ..report }
+                    .failed())
+            }
             Some(Ok(())) | None => Ok(report),
         }
     }
@@ -150,7 +188,11 @@ impl Wanted {
     /// The daemon would notice only when the container starts.
     fn check_networks(&self, host: &Host) -> Result<(), FunctionError> {
         for network in self.endpoints.networks() {
-            let missing = || FunctionError::Failed(format!("Network '{network}' is not there: add a docker_network.present"));
+            let missing = || {
+                FunctionError::Failed(format!(
+                    "Network '{network}' is not there: add a docker_network.present"
+                ))
+            };
             self.daemon.network(host, network)?.ok_or_else(missing)?;
         }
         Ok(())
@@ -159,14 +201,20 @@ impl Wanted {
     fn start(&self, host: &HostMut, container: &Value) -> Result<(), FunctionError> {
         let action = if status(container) == "paused" { "unpause" } else { "start" };
         self.daemon.post(host, &format!("/containers/{}/{action}", id(container)), &Value::Null)?;
-        if self.starts && self.daemon.container(host, &self.name)?.is_none_or(|now| status(&now) != "running") {
-            return Err(FunctionError::Failed(format!("It does not keep running: see `docker logs {}`", self.name)));
+        if self.starts
+            && self.daemon.container(host, &self.name)?.is_none_or(|now| status(&now) != "running")
+        {
+            return Err(FunctionError::Failed(format!(
+                "It does not keep running: see `docker logs {}`",
+                self.name
+            )));
         }
         Ok(())
     }
 }
 
-/// Whether only settings were to change, and the successor has the same as the old container in all of them.
+/// Whether only settings were to change, and the successor has the same as the old container in all
+/// of them.
 fn is_in_vain(changes: &Value, old: &Value, new: &Value) -> bool {
     let real = compare::differences(old, new);
     let is_same = |(section, fields): (&String, &Value)| {
@@ -189,7 +237,9 @@ pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
                 return Found::lacking(format!("Container '{name}' does not exist"));
             }
             Some(found) if status(&found) == "paused" && !args.flag("unpause", false)? => {
-                return Err(ArgumentError(format!("'{name}' is paused: set unpause to stop it")).into());
+                return Err(
+                    ArgumentError(format!("'{name}' is paused: set unpause to stop it")).into()
+                );
             }
             Some(found) if status(&found) != "stopped" => {
                 changes[name]["state"] = json!({"old": status(&found), "new": "stopped"});
@@ -213,19 +263,31 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("Container '{name}' does not exist"));
     };
     if status(&found) != "stopped" && !args.flag("force", false)? {
-        return Found::lacking(format!("Container '{name}' has to be stopped first, or removed with force"));
+        return Found::lacking(format!(
+            "Container '{name}' has to be stopped first, or removed with force"
+        ));
     }
-    Found::to_be(&format!("Container '{name}'"), "removed", json!({"removed": [id(&found)]}), move |host| {
-        remove(host, &daemon, &found)
-    })
+    Found::to_be(
+        &format!("Container '{name}'"),
+        "removed",
+        json!({"removed": [id(&found)]}),
+        move |host| remove(host, &daemon, &found),
+    )
 }
 
 fn status(container: &Value) -> &str {
     let status = container["State"]["Status"].as_str();
-    status.filter(|status| matches!(*status, "running" | "paused" | "restarting")).unwrap_or("stopped")
+    status
+        .filter(|status| matches!(*status, "running" | "paused" | "restarting"))
+        .unwrap_or("stopped")
 }
 
-fn stop(host: &HostMut, daemon: &Daemon, container: &Value, timeout_s: Option<u32>) -> Result<(), FunctionError> {
+fn stop(
+    host: &HostMut,
+    daemon: &Daemon,
+    container: &Value,
+    timeout_s: Option<u32>,
+) -> Result<(), FunctionError> {
     let query = timeout_s.map(|seconds| format!("?t={seconds}")).unwrap_or_default();
     daemon.post(host, &format!("/containers/{}/stop{query}", id(container)), &Value::Null).map(drop)
 }

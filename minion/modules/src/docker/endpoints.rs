@@ -1,4 +1,5 @@
-//! The argument `networks`: to which networks a container is connected, with which names and addresses.
+//! The argument `networks`: to which networks a container is connected, with which names and
+//! addresses.
 
 use super::compare::essence;
 use super::daemon::{self, Daemon, SHORT_ID_LEN, id};
@@ -7,8 +8,11 @@ use super::values::{PAIRS, TEXT, TEXTS, items};
 use saltern_host::{Args, ArgumentError, FunctionError, HostMut, parameters, python};
 use serde_json::{Map, Value, json};
 
-const NAMES: &[Setting] =
-    &[("aliases", "Aliases", TEXTS), ("links", "Links", TEXTS), ("driver_opt", "DriverOpts", PAIRS)];
+const NAMES: &[Setting] = &[
+    ("aliases", "Aliases", TEXTS),
+    ("links", "Links", TEXTS),
+    ("driver_opt", "DriverOpts", PAIRS),
+];
 
 const ADDRESSES: &[Setting] = &[
     ("ipv4_address", "IPv4Address", TEXT),
@@ -16,21 +20,29 @@ const ADDRESSES: &[Setting] = &[
     ("link_local_ips", "LinkLocalIPs", TEXTS),
 ];
 
-/// The settings of each endpoint, by network; `None` if the state leaves a container's networks alone.
+/// The settings of each endpoint, by network; `None` if the state leaves a container's networks
+/// alone.
 pub(super) struct Endpoints(Option<Map<String, Value>>);
 
 impl Endpoints {
     pub(super) fn read(args: &Args) -> Result<Self, ArgumentError> {
         let Some(networks) = args.get("networks") else { return Ok(Self(None)) };
         let parameters = parameters!(
-            "aliases=None, links=None, driver_opt=None, ipv4_address=None, ipv6_address=None, link_local_ips=None"
+            "aliases=None, links=None, driver_opt=None, ipv4_address=None, ipv6_address=None, \
+             link_local_ips=None"
         );
         let named = |item: &Value| {
-            item.as_object().cloned().unwrap_or_else(|| Map::from_iter([(python::text(item), Value::Null)]))
+            item.as_object()
+                .cloned()
+                .unwrap_or_else(|| Map::from_iter([(python::text(item), Value::Null)]))
         };
         let mut endpoints = Map::new();
         for (network, given) in items(networks).iter().flat_map(named) {
-            let given = Args::bind(parameters, &[], &Args::default().with(&network, given).mapping(&network)?)?;
+            let given = Args::bind(
+                parameters,
+                &[],
+                &Args::default().with(&network, given).mapping(&network)?,
+            )?;
             let mut endpoint = fields(&given, NAMES)?;
             endpoint["IPAMConfig"] = fields(&given, ADDRESSES)?;
             endpoints.insert(daemon::name(&network)?, tidy(&endpoint));
@@ -45,17 +57,24 @@ impl Endpoints {
     /// The `old` and the `new` endpoint in each network where they differ; `null` for none.
     pub(super) fn differences(&self, container: &Value) -> Map<String, Value> {
         let Some(wanted) = &self.0 else { return Map::new() };
-        let connected = container["NetworkSettings"]["Networks"].as_object().into_iter().flat_map(Map::keys);
+        let connected =
+            container["NetworkSettings"]["Networks"].as_object().into_iter().flat_map(Map::keys);
         let change = |network: &String| {
             let old = endpoint(container, network);
             let new = wanted.get(network);
             let plain = |endpoint: &Value| without_own_names(container, endpoint);
-            (old.as_ref().map(plain) != new.map(plain)).then(|| (network.clone(), json!({"old": old, "new": new})))
+            (old.as_ref().map(plain) != new.map(plain))
+                .then(|| (network.clone(), json!({"old": old, "new": new})))
         };
         connected.chain(wanted.keys()).filter_map(change).collect()
     }
 
-    pub(super) fn apply(&self, host: &HostMut, daemon: &Daemon, container: &Value) -> Result<(), FunctionError> {
+    pub(super) fn apply(
+        &self,
+        host: &HostMut,
+        daemon: &Daemon,
+        container: &Value,
+    ) -> Result<(), FunctionError> {
         for (network, change) in self.differences(container) {
             if !change["old"].is_null() {
                 disconnect(host, daemon, &network, container)?;
@@ -90,9 +109,18 @@ pub(super) fn connect(
     daemon.post(host, &format!("/networks/{network}/connect"), &body).map(drop)
 }
 
-pub(super) fn disconnect(host: &HostMut, daemon: &Daemon, network: &str, container: &Value) -> Result<(), FunctionError> {
+pub(super) fn disconnect(
+    host: &HostMut,
+    daemon: &Daemon,
+    network: &str,
+    container: &Value,
+) -> Result<(), FunctionError> {
     daemon
-        .post(host, &format!("/networks/{network}/disconnect"), &json!({"Container": id(container), "Force": true}))
+        .post(
+            host,
+            &format!("/networks/{network}/disconnect"),
+            &json!({"Container": id(container), "Force": true}),
+        )
         .map(drop)
 }
 
@@ -100,7 +128,8 @@ pub(super) fn disconnect(host: &HostMut, daemon: &Daemon, network: &str, contain
 fn without_own_names(container: &Value, endpoint: &Value) -> Value {
     let own = [json!(id(container).get(..SHORT_ID_LEN)), container["Config"]["Hostname"].clone()];
     let mut plain = endpoint.clone();
-    plain["Aliases"] = items(&endpoint["Aliases"]).into_iter().filter(|alias| !own.contains(alias)).collect();
+    plain["Aliases"] =
+        items(&endpoint["Aliases"]).into_iter().filter(|alias| !own.contains(alias)).collect();
     tidy(&plain)
 }
 

@@ -1,7 +1,7 @@
 //! The states `docker_*`: containers, images and networks, through the daemon's API.
 //!
-//! Salt compares a container or network with a second one that it creates, also with `test=True`. Here the look works out what the
-//! daemon would make of the arguments.
+//! Salt compares a container or network with a second one that it creates, also with `test=True`.
+//! Here the look works out what the daemon would make of the arguments.
 
 mod compare;
 mod container;
@@ -17,7 +17,12 @@ use saltern_host::{Found, State, parameters};
 
 /// The states of this module.
 pub const STATES: &[State] = &[
-    server_state!("docker_container.absent", "There is no such container.", parameters!("name, force=False"), container::absent),
+    server_state!(
+        "docker_container.absent",
+        "There is no such container.",
+        parameters!("name, force=False"),
+        container::absent
+    ),
     server_state!(
         "docker_container.running",
         "A container runs, with this image and these settings. One that has others is replaced.",
@@ -28,31 +33,49 @@ pub const STATES: &[State] = &[
     server_state!(
         "docker_container.stopped",
         "Containers do not run.",
-        parameters!("name=None, containers=None, shutdown_timeout=None, unpause=False, error_on_absent=True, **kwargs"),
+        parameters!(
+            "name=None, containers=None, shutdown_timeout=None, unpause=False, \
+             error_on_absent=True, **kwargs"
+        ),
         container::stopped,
     )
     .on_watch(|host, args| Found::or_lacking(container::stopped(host, args))),
-    server_state!("docker_image.absent", "There are no such images.", parameters!("name=None, images=None, force=False"), image::absent),
+    server_state!(
+        "docker_image.absent",
+        "There are no such images.",
+        parameters!("name=None, images=None, force=False"),
+        image::absent
+    ),
     server_state!(
         "docker_image.present",
-        "An image is there: pulled, built or loaded. With force, or when a watched state changes, that is done anew.",
+        "An image is there: pulled, built or loaded. \
+         With force, or when a watched state changes, that is done anew.",
         parameters!(
-            "name, tag=None, build=None, load=None, force=False, insecure_registry=False, client_timeout=60, dockerfile=None, \
-             kwargs=None"
+            "name, tag=None, build=None, load=None, force=False, insecure_registry=False, \
+             client_timeout=60, dockerfile=None, kwargs=None"
         ),
         image::present,
     )
-    .on_watch(|host, args| Found::or_lacking(image::present(host, &args.clone().with("force", true)))),
-    server_state!("docker_network.absent", "There is no such network.", parameters!("name"), network::absent),
+    .on_watch(|host, args| {
+        Found::or_lacking(image::present(host, &args.clone().with("force", true)))
+    }),
+    server_state!(
+        "docker_network.absent",
+        "There is no such network.",
+        parameters!("name"),
+        network::absent
+    ),
     server_state!(
         "docker_network.present",
-        "A network exists with these settings and containers. One that has other settings is replaced.",
+        "A network exists with these settings and containers. \
+         One that has other settings is replaced.",
         parameters!(
-            "name, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, containers=None, reconnect=True, \
-             driver=None, options=None, driver_opt=None, driver_opts=None, check_duplicate=True, internal=False, labels=None, \
-             enable_ipv6=False, ipv6=False, attachable=False, scope=None, ingress=False, ipam=None, ipam_driver=None, \
-             ipam_opts=None, ipam_pools=None, subnet=None, iprange=None, ip_range=None, gateway=None, aux_addresses=None, \
-             aux_address=None"
+            "name, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, \
+             containers=None, reconnect=True, driver=None, options=None, driver_opt=None, \
+             driver_opts=None, check_duplicate=True, internal=False, labels=None, \
+             enable_ipv6=False, ipv6=False, attachable=False, scope=None, ingress=False, \
+             ipam=None, ipam_driver=None, ipam_opts=None, ipam_pools=None, subnet=None, \
+             iprange=None, ip_range=None, gateway=None, aux_addresses=None, aux_address=None"
         ),
         network::present,
     ),

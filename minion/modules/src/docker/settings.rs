@@ -118,14 +118,15 @@ const ALIASES: &[(&str, &str)] = &[
 ];
 
 const OWN: &[Parameter] = parameters!(
-    "name, image, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, force=False, watch_action='force', \
-     start=True, shutdown_timeout=None, client_timeout=60, networks=None, detach=False, host_config=None, log_driver=None, \
-     log_opt=None"
+    "name, image, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, \
+     force=False, watch_action='force', start=True, shutdown_timeout=None, client_timeout=60, \
+     networks=None, detach=False, host_config=None, log_driver=None, log_opt=None"
 );
 
 const COUNT: usize = OWN.len() + CONFIG.len() + HOST_CONFIG.len() + ALIASES.len();
 
-/// Every setting by name in the place of Salt's `**kwargs`, so that an unknown one is refused before the run.
+/// Every setting by name in the place of Salt's `**kwargs`, so that an unknown one is refused
+/// before the run.
 pub(super) const PARAMETERS: [Parameter; COUNT] = {
     let mut all = [catalog::value("").or("None"); COUNT];
     let mut at = 0;
@@ -156,14 +157,19 @@ pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
     for (port, _) in host_config["PortBindings"].as_object().into_iter().flatten() {
         body["ExposedPorts"][port] = json!({});
     }
-    for path in items(&host_config["Binds"]).iter().filter_map(|bind| bind.as_str()?.split(':').nth(1)) {
+    for path in
+        items(&host_config["Binds"]).iter().filter_map(|bind| bind.as_str()?.split(':').nth(1))
+    {
         body["Volumes"][path] = json!({});
     }
     if !args.flag("detach", false)? {
         let has_stdin = body["OpenStdin"] == true;
-        for (field, value) in
-            [("AttachStdout", true), ("AttachStderr", true), ("AttachStdin", has_stdin), ("StdinOnce", has_stdin)]
-        {
+        for (field, value) in [
+            ("AttachStdout", true),
+            ("AttachStderr", true),
+            ("AttachStdin", has_stdin),
+            ("StdinOnce", has_stdin),
+        ] {
             body[field] = value.into();
         }
     }
@@ -172,18 +178,22 @@ pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
     Ok(body)
 }
 
-/// The fields of the arguments that are given. An error leaves the value out, which may be a password.
+/// The fields of the arguments that are given. An error leaves the value out, which may be a
+/// password.
 pub(super) fn fields(args: &Args, settings: &[Setting]) -> Result<Value, ArgumentError> {
     let mut fields = json!({});
     for (argument, field, Notation(read, example)) in settings {
         let Some(given) = args.get(argument) else { continue };
-        fields[field] =
-            read(given).ok_or_else(|| ArgumentError(format!("{argument} has to be written like {example}")))?;
+        fields[field] = read(given)
+            .ok_or_else(|| ArgumentError(format!("{argument} has to be written like {example}")))?;
     }
     Ok(fields)
 }
 
-pub(super) fn without_aliases(args: &Args, aliases: &[(&'static str, &'static str)]) -> Result<Args, ArgumentError> {
+pub(super) fn without_aliases(
+    args: &Args,
+    aliases: &[(&'static str, &'static str)],
+) -> Result<Args, ArgumentError> {
     let mut plain = args.clone();
     for &(alias, name) in aliases {
         if !args.flag("ignore_collisions", false)? {

@@ -1,6 +1,7 @@
-//! `file.accumulated`: text that states collect for a file. It lives in the run's memory, so a look may add to it.
+//! `file.accumulated`: text that states collect for a file. It lives in the run's memory, so a look
+//! may add to it.
 
-use crate::{Args, FunctionError, Found, Host, Looked, python};
+use crate::{Args, Found, FunctionError, Host, Looked, python};
 use saltern_wire::{Map, Value};
 use std::cell::RefCell;
 
@@ -19,7 +20,8 @@ struct Accumulator {
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = args.required_text("name")?;
     let file = args.required_text("filename")?;
-    let Some(dependents) = args.plumbing("__dependents__").and_then(Value::as_array).filter(|ids| !ids.is_empty())
+    let Some(dependents) =
+        args.plumbing("__dependents__").and_then(Value::as_array).filter(|ids| !ids.is_empty())
     else {
         return Err(FunctionError::Failed(format!(
             "Orphaned accumulator {name}: give it a require_in for the state of {file}"
@@ -56,5 +58,9 @@ pub(super) fn variable(host: &Host, file: &str) -> Option<(String, Value)> {
 pub(super) fn lines(host: &Host, file: &str, id: Option<&Value>) -> Vec<String> {
     let (own, others): (Vec<_>, _) =
         of(host, file).into_iter().partition(|it| id.is_some_and(|id| it.dependents.contains(id)));
-    if own.is_empty() { others } else { own }.iter().flat_map(|it| &it.items).map(python::text).collect()
+    if own.is_empty() { others } else { own }
+        .iter()
+        .flat_map(|it| &it.items)
+        .map(python::text)
+        .collect()
 }

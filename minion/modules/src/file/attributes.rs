@@ -1,4 +1,5 @@
-//! The arguments `attrs` (the flags of `chattr`) and `selinux` (the file's label; no rule is added to the policy).
+//! The arguments `attrs` (the flags of `chattr`) and `selinux` (the file's label; no rule is added
+//! to the policy).
 
 use crate::host::cannot;
 use crate::paths::LastLink;
@@ -17,18 +18,26 @@ const LABEL: &str = "security.selinux";
 pub(super) fn wanted_flags(args: &Args) -> Result<Option<BTreeSet<char>>, ArgumentError> {
     let Some(flags) = args.text("attrs")? else { return Ok(None) };
     if !flags.chars().all(|flag| flag == 'e' || FLAGS.contains(flag)) {
-        return Err(ArgumentError(format!("attrs {flags:?} has an unknown flag: use letters of {FLAGS}")));
+        return Err(ArgumentError(format!(
+            "attrs {flags:?} has an unknown flag: use letters of {FLAGS}"
+        )));
     }
     Ok(Some(flags.chars().filter(|flag| *flag != 'e').collect()))
 }
 
 fn flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, FunctionError> {
-    let line = host.query(&Program::new("lsattr").arg("-d").path_arg("", host.path(path), Access::Entry))?.checked()?;
+    let line = host
+        .query(&Program::new("lsattr").arg("-d").path_arg("", host.path(path), Access::Entry))?
+        .checked()?;
     Ok(line.chars().take_while(|flag| *flag != ' ').filter(|flag| FLAGS.contains(*flag)).collect())
 }
 
 /// The label that the file has and the one that it should have, if they differ.
-fn relabelled(host: &Host, args: &Args, path: &Path) -> Result<Option<(String, String)>, FunctionError> {
+fn relabelled(
+    host: &Host,
+    args: &Args,
+    path: &Path,
+) -> Result<Option<(String, String)>, FunctionError> {
     let wanted = args.mapping("selinux")?;
     if wanted.is_empty() {
         return Ok(None);
@@ -41,8 +50,10 @@ fn relabelled(host: &Host, args: &Args, path: &Path) -> Result<Option<(String, S
         .map_err(cannot("read the SELinux label of", path))?;
     let old = String::from_utf8_lossy(&label[..len]).trim_end_matches('\0').to_owned();
     let parts = ["seuser", "serole", "setype", "serange"].into_iter().zip(old.splitn(4, ':'));
-    let new =
-        parts.map(|(key, old)| wanted.get(key).and_then(Value::as_str).unwrap_or(old)).collect::<Vec<_>>().join(":");
+    let new = parts
+        .map(|(key, old)| wanted.get(key).and_then(Value::as_str).unwrap_or(old))
+        .collect::<Vec<_>>()
+        .join(":");
     Ok((old != new).then_some((old, new)))
 }
 
@@ -60,7 +71,8 @@ pub(super) fn changes(host: &Host, args: &Args, path: &Path) -> Result<Map, Func
     Ok(changes)
 }
 
-/// Does `work` on the file and gives it its attributes. A state that manages the flags may change a file that they lock.
+/// Does `work` on the file and gives it its attributes. A state that manages the flags may change a
+/// file that they lock.
 pub(super) fn around(
     host: &HostMut,
     args: &Args,
@@ -74,7 +86,9 @@ pub(super) fn around(
     let done = work().and_then(|()| {
         let Some((_, new)) = relabelled(host, args, path)? else { return Ok(()) };
         let flags = rustix::fs::XattrFlags::empty();
-        host.at("label", path, |place| Ok(rustix::fs::lsetxattr(place.pinned_path(), LABEL, new.as_bytes(), flags)?))
+        host.at("label", path, |place| {
+            Ok(rustix::fs::lsetxattr(place.pinned_path(), LABEL, new.as_bytes(), flags)?)
+        })
     });
     done.and(wanted.map_or(Ok(()), |wanted| set_flags(host, path, &wanted)))
 }
@@ -86,7 +100,8 @@ fn set_flags(host: &HostMut, path: &Path, wanted: &BTreeSet<char>) -> Result<(),
     let word = |flag: &char| format!("{}{flag}", if wanted.contains(flag) { '+' } else { '-' });
     let words: Vec<String> = flags(host, path)?.symmetric_difference(wanted).map(word).collect();
     if !words.is_empty() {
-        host.run(&Program::new("chattr").args(words).path_arg("", host.path(path), Access::Entry))?.checked()?;
+        host.run(&Program::new("chattr").args(words).path_arg("", host.path(path), Access::Entry))?
+            .checked()?;
     }
     Ok(())
 }

@@ -5,7 +5,8 @@ use super::{TextFile, absolute, accumulated, text};
 use crate::python::Regex;
 use crate::{Args, FunctionError, Host, Looked};
 
-const PLACES: [&str; 4] = ["append_if_not_found", "prepend_if_not_found", "insert_before_match", "insert_after_match"];
+const PLACES: [&str; 4] =
+    ["append_if_not_found", "prepend_if_not_found", "insert_before_match", "insert_after_match"];
 
 /// A block, with the line ending of its file.
 struct Block {
@@ -25,10 +26,15 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if args.flag("append_newline", !content.ends_with('\n'))? {
         content.push('\n');
     }
-    let newline =
-        if file.text.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r')) { "\r\n" } else { "\n" };
+    let newline = if file.text.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r')) {
+        "\r\n"
+    } else {
+        "\n"
+    };
     let block = Block {
-        start: args.filled_text("marker_start")?.unwrap_or_else(|| "#-- start managed zone --".into()),
+        start: args
+            .filled_text("marker_start")?
+            .unwrap_or_else(|| "#-- start managed zone --".into()),
         content: content.replace("\r\n", "\n").replace('\n', newline),
         end: args.filled_text("marker_end")?.unwrap_or_else(|| "#-- end managed zone --".into()),
         newline,
@@ -38,7 +44,11 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     } else {
         block.insert(&file.text, args, place)?
     };
-    file.with_backup(Backup::BesideName)?.wanted(new, "No changes needed to be made", "Changes were made")
+    file.with_backup(Backup::BesideName)?.wanted(
+        new,
+        "No changes needed to be made",
+        "Changes were made",
+    )
 }
 
 impl Block {
@@ -50,7 +60,11 @@ impl Block {
                 new += line;
                 is_inside = line.contains(&self.start);
             } else if let Some(at) = line.find(&self.end) {
-                new.extend([&self.content, line[at..].trim_end_matches(['\r', '\n']), self.newline]);
+                new.extend([
+                    &self.content,
+                    line[at..].trim_end_matches(['\r', '\n']),
+                    self.newline,
+                ]);
                 is_inside = false;
             }
         }
@@ -70,18 +84,26 @@ impl Block {
             Some("prepend_if_not_found") => Some(0),
             Some(argument) => {
                 let line = first_line(old, &Regex::new(&args.required_text(argument)?)?)?;
-                line.map(|line| if argument == "insert_before_match" { line.start } else { line.end })
+                line.map(
+                    |line| if argument == "insert_before_match" { line.start } else { line.end },
+                )
             }
         };
         let at = at.ok_or_else(|| {
-            FunctionError::Failed("Cannot edit marked block. Markers were not found in file: set append_if_not_found".into())
+            FunctionError::Failed(
+                "Cannot edit marked block. Markers were not found in file: set append_if_not_found"
+                    .into(),
+            )
         })?;
         let block = [&self.start, self.newline, &self.content, &self.end, self.newline].concat();
         Ok(text::appended(&old[..at], &block) + &old[at..])
     }
 }
 
-fn first_line(text: &str, pattern: &Regex) -> Result<Option<std::ops::Range<usize>>, FunctionError> {
+fn first_line(
+    text: &str,
+    pattern: &Regex,
+) -> Result<Option<std::ops::Range<usize>>, FunctionError> {
     let mut start = 0;
     for line in text.split_inclusive('\n') {
         if pattern.is_in(line)? {

@@ -31,8 +31,14 @@ impl Patterns {
     }
 }
 
-/// What `clean` removes from `dir`: all but `kept`, what `exclude_pat` matches, and the directories that these lie in.
-pub(super) fn strays(host: &Host, args: &Args, dir: &Path, mut kept: Vec<PathBuf>) -> Result<Vec<PathBuf>, FunctionError> {
+/// What `clean` removes from `dir`: all but `kept`, what `exclude_pat` matches, and the directories
+/// that these lie in.
+pub(super) fn strays(
+    host: &Host,
+    args: &Args,
+    dir: &Path,
+    mut kept: Vec<PathBuf>,
+) -> Result<Vec<PathBuf>, FunctionError> {
     if host.resolve(dir) == Path::new("/") {
         return Err(FunctionError::Failed("Refusing to clean the root directory".into()));
     }
@@ -43,7 +49,10 @@ pub(super) fn strays(host: &Host, args: &Args, dir: &Path, mut kept: Vec<PathBuf
             kept.push(path.clone());
         }
     }
-    let kept: BTreeSet<&Path> = kept.iter().flat_map(|path| path.ancestors()).chain([dir]).collect();
-    let is_stray = |path: &PathBuf| !kept.contains(path.as_path()) && path.parent().is_some_and(|it| kept.contains(it));
+    let kept: BTreeSet<&Path> =
+        kept.iter().flat_map(|path| path.ancestors()).chain([dir]).collect();
+    let is_stray = |path: &PathBuf| {
+        !kept.contains(path.as_path()) && path.parent().is_some_and(|it| kept.contains(it))
+    };
     Ok(all.into_iter().filter(is_stray).collect())
 }

@@ -1,10 +1,11 @@
-//! What a managed file is to hold: from a source, from the state itself, from pillar or grains, or serialized data.
+//! What a managed file is to hold: from a source, from the state itself, from pillar or grains, or
+//! serialized data.
 
 use super::diff::SHOWN_BYTES_MAX;
 use super::{TextFile, accumulated, ownership, text};
 use crate::host::{cannot, without_password};
 use crate::source::{self, Origin};
-use crate::{Args, ArgumentError, FunctionError, Fetched, Host, python};
+use crate::{Args, ArgumentError, Fetched, FunctionError, Host, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::io::{self, Read};
@@ -17,13 +18,22 @@ pub(crate) enum Content {
 
 impl Content {
     /// That of a source, rendered if `template` says so.
-    pub(crate) fn of_source(host: &Host, args: &Args, origin: &Origin, name: &str) -> Result<Self, FunctionError> {
+    pub(crate) fn of_source(
+        host: &Host,
+        args: &Args,
+        origin: &Origin,
+        name: &str,
+    ) -> Result<Self, FunctionError> {
         if args.filled("template").is_none() {
             return origin.fetch(host).map(Self::File);
         }
         let mut variables = args.keywords().clone();
         let mode = ownership::mode(args, "mode").ok().flatten().map(|mode| format!("{mode:04o}"));
-        let own = [("name", json!(name)), ("source", json!(without_password(&origin.url))), ("mode", json!(mode))];
+        let own = [
+            ("name", json!(name)),
+            ("source", json!(without_password(&origin.url))),
+            ("mode", json!(mode)),
+        ];
         let given = ["user", "group", "attrs"].map(|key| (key, json!(args.get(key))));
         variables.extend(own.into_iter().chain(given).map(|(key, value)| (key.to_owned(), value)));
         variables.extend(accumulated::variable(host, name));
@@ -35,11 +45,13 @@ impl Content {
         let Some(value) = inline_value(host, args)? else { return Ok(None) };
         if value == json!([]) || !(python::is_true(&value) || args.flag("allow_empty", true)?) {
             return Err(FunctionError::Failed(format!(
-                "The value {value} would result in empty contents: give a text, and set allow_empty to True"
+                "The value {value} would result in empty contents: give a text, \
+                 and set allow_empty to True"
             )));
         }
         let parts = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
-        let mut text: String = parts.iter().map(|part| python::whole_lines(&python::text(part))).collect();
+        let mut text: String =
+            parts.iter().map(|part| python::whole_lines(&python::text(part))).collect();
         if !args.flag("contents_newline", true)? {
             text.truncate(text.trim_end_matches('\n').len());
         }
@@ -49,8 +61,13 @@ impl Content {
         Ok(Some(Self::Bytes(text::encode(args, &text)?)))
     }
 
-    /// That of `dataset` or `dataset_pillar`; `None` if it is to be merged into a file that has it all.
-    pub(crate) fn serialized(host: &Host, args: &Args, name: &str) -> Result<Option<Self>, FunctionError> {
+    /// That of `dataset` or `dataset_pillar`; `None` if it is to be merged into a file that has it
+    /// all.
+    pub(crate) fn serialized(
+        host: &Host,
+        args: &Args,
+        name: &str,
+    ) -> Result<Option<Self>, FunctionError> {
         args.at_most_one(&["dataset", "dataset_pillar"])?;
         let argument = args.at_most_one(&["serializer", "formatter"])?.unwrap_or("serializer");
         let format = args.choice(argument, &["yaml", "json"])?.unwrap_or("yaml");
@@ -92,8 +109,13 @@ impl Content {
         })
     }
 
-    /// Compares it with `old` piece by piece. If they differ: as much of both as a difference is shown of, and a byte more.
-    pub(super) fn differs_from(&self, mut old: impl Read, name: &str) -> Result<Option<[Vec<u8>; 2]>, FunctionError> {
+    /// Compares it with `old` piece by piece. If they differ: as much of both as a difference is
+    /// shown of, and a byte more.
+    pub(super) fn differs_from(
+        &self,
+        mut old: impl Read,
+        name: &str,
+    ) -> Result<Option<[Vec<u8>; 2]>, FunctionError> {
         let mut new = self.open()?;
         let mut next = || -> io::Result<[Vec<u8>; 2]> {
             let mut pieces = [Vec::new(), Vec::new()];
@@ -121,8 +143,10 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
         values.push(present("Pillar", &key, host.tree().pillar(&key, &delimiter)?)?);
     }
     for key in args.texts("contents_grains")? {
-        let pointer: String =
-            key.split(&delimiter).map(|part| format!("/{}", part.replace('~', "~0").replace('/', "~1"))).collect();
+        let pointer: String = key
+            .split(&delimiter)
+            .map(|part| format!("/{}", part.replace('~', "~0").replace('/', "~1")))
+            .collect();
         values.push(present("Grain", &key, json!(json!(*host.context.grains).pointer(&pointer)))?);
     }
     Ok(match values.len() {
@@ -133,7 +157,11 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
 }
 
 fn present(kind: &str, key: &str, value: Value) -> Result<Value, FunctionError> {
-    if value.is_null() { Err(FunctionError::Failed(format!("{kind} {key} does not exist"))) } else { Ok(value) }
+    if value.is_null() {
+        Err(FunctionError::Failed(format!("{kind} {key} does not exist")))
+    } else {
+        Ok(value)
+    }
 }
 
 fn merged(under: Value, over: Value) -> Value {

@@ -5,7 +5,8 @@ use similar::TextDiff;
 use similar::udiff::UnifiedHunkHeader;
 use std::time::Duration;
 
-/// Bytes of a file beyond which no difference is shown: it has to fit into a return with all the others.
+/// Bytes of a file beyond which no difference is shown: it has to fit into a return with all the
+/// others.
 pub(super) const SHOWN_BYTES_MAX: u64 = 1 << 20;
 
 /// After this time a longer difference will do.
@@ -39,15 +40,17 @@ fn unified(old: &str, new: &str) -> String {
     text
 }
 
-/// Whether the contents differ only in what `ignore_ordering`, `ignore_whitespace` and `ignore_comment_characters` name.
+/// Whether the contents differ only in what `ignore_ordering`, `ignore_whitespace` and
+/// `ignore_comment_characters` name.
 pub(super) fn is_ignored(args: &Args, old: &[u8], new: &[u8]) -> Result<bool, ArgumentError> {
     let ordering = args.flag("ignore_ordering", false)?;
     let whitespace = args.flag("ignore_whitespace", false)?;
     let signs = args.texts("ignore_comment_characters")?;
     let essence = |content| {
         let lines = str::from_utf8(content).ok().filter(|_| !is_large(content))?.lines();
-        let lines =
-            lines.map(|line| &line[..signs.iter().filter_map(|sign| line.find(sign)).min().unwrap_or(line.len())]);
+        let lines = lines.map(|line| {
+            &line[..signs.iter().filter_map(|sign| line.find(sign)).min().unwrap_or(line.len())]
+        });
         let lines = lines.map(|line| if whitespace { line.trim() } else { line });
         let mut lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
         if ordering {
@@ -55,5 +58,6 @@ pub(super) fn is_ignored(args: &Args, old: &[u8], new: &[u8]) -> Result<bool, Ar
         }
         Some(lines)
     };
-    Ok((ordering || whitespace || !signs.is_empty()) && essence(old).is_some_and(|old| Some(old) == essence(new)))
+    Ok((ordering || whitespace || !signs.is_empty())
+        && essence(old).is_some_and(|old| Some(old) == essence(new)))
 }

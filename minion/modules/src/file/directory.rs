@@ -1,7 +1,10 @@
-//! `file.directory`: a directory, the owners and modes of what is in it, and nothing in it that no state asked for.
+//! `file.directory`: a directory, the owners and modes of what is in it, and nothing in it that no
+//! state asked for.
 
 use super::{Ownership, absolute, clean, ensure_parent, ownership, paths, recurse};
-use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, StateResult, python};
+use crate::{
+    Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, StateResult, python,
+};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
@@ -29,8 +32,8 @@ struct Mend {
 
 impl Wanted {
     fn read(args: &Args) -> Result<Self, ArgumentError> {
-        let own =
-            Ownership::read(args)?.with_mode(ownership::mode(args, "dir_mode")?.or(ownership::mode(args, "mode")?));
+        let own = Ownership::read(args)?
+            .with_mode(ownership::mode(args, "dir_mode")?.or(ownership::mode(args, "mode")?));
         let words = args.filled("recurse").map_or(Ok(Vec::new()), |_| args.texts("recurse"))?;
         if let Some(word) = words.iter().find(|word| !RECURSE_WORDS.contains(&word.as_str())) {
             return Err(ArgumentError(format!(
@@ -52,7 +55,8 @@ impl Wanted {
 
     fn mends(&self, host: &Host, args: &Args, dir: &Path) -> Result<Vec<Mend>, FunctionError> {
         let depth = args.integer::<usize>("max_depth")?.unwrap_or(usize::MAX);
-        let mut all = host.walk(dir, if self.files.is_some() || self.dirs.is_some() { depth } else { 0 })?;
+        let mut all =
+            host.walk(dir, if self.files.is_some() || self.dirs.is_some() { depth } else { 0 })?;
         if !args.flag("children_only", false)? {
             all.extend(host.symlink_metadata(dir)?.map(|found| (dir.to_owned(), found)));
         }
@@ -70,7 +74,8 @@ impl Wanted {
             let Some((ownership, found)) = ownership.zip(found) else { continue };
             let mut ownership = ownership.clone();
             if path == dir && found.is_symlink() {
-                // Given to a user who does not own its target, the link would be refused from then on.
+                // Given to a user who does not own its target, the link would be refused from then
+                // on.
                 let target_owner = host.metadata(dir)?.map(|target| target.uid());
                 ownership.user.take_if(|user| host.uid(user) != target_owner);
             }
@@ -98,13 +103,20 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if args.flag("clean", false)? {
         strays = clean::strays(host, args, &dir, recurse::required(host, args, &dir)?)?;
     }
-    let mut changes: Map =
-        mends.iter().map(|mend| (mend.path.display().to_string(), mend.changes.clone().into())).collect();
-    changes.extend(strays.iter().map(|path| (path.display().to_string(), json!({"removed": "Removed due to clean"}))));
+    let mut changes: Map = mends
+        .iter()
+        .map(|mend| (mend.path.display().to_string(), mend.changes.clone().into()))
+        .collect();
+    changes.extend(
+        strays
+            .iter()
+            .map(|path| (path.display().to_string(), json!({"removed": "Removed due to clean"}))),
+    );
     if changes.is_empty() {
         return Found::as_wanted(format!("The directory {name} is in the correct state"));
     }
-    let mut changes = if wanted.is_silent { json!({"recursion": "Changes silenced"}) } else { changes.into() };
+    let mut changes =
+        if wanted.is_silent { json!({"recursion": "Changes silenced"}) } else { changes.into() };
     Found::differs(foretold(changes.clone()), move |host| {
         mend(host, &dir, &mends)?;
         if strays.is_empty() {
@@ -117,7 +129,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 }
 
 fn mend(host: &HostMut, dir: &Path, mends: &[Mend]) -> Result<(), FunctionError> {
-    let permissions: Vec<_> = mends.iter().map(|mend| mend.ownership.permissions(host)).collect::<Result<_, _>>()?;
+    let permissions: Vec<_> =
+        mends.iter().map(|mend| mend.ownership.permissions(host)).collect::<Result<_, _>>()?;
     mends.iter().zip(permissions).try_for_each(|(mend, permissions)| match &mend.behind {
         Some(behind) => host.set_permissions(behind, permissions),
         None => host.set_permissions_below(dir, &mend.path, permissions),
@@ -127,12 +140,15 @@ fn mend(host: &HostMut, dir: &Path, mends: &[Mend]) -> Result<(), FunctionError>
 fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
     let mut changes = json!({&name: {"directory": "new"}});
     let mut backup = None;
-    let in_the_way = host.symlink_metadata(&name)?.map(|_| if host.is_file(&name) { "File" } else { "Symlink" });
+    let in_the_way =
+        host.symlink_metadata(&name)?.map(|_| if host.is_file(&name) { "File" } else { "Symlink" });
     if let Some(kind) = in_the_way {
         backup = paths::backup_place(host, &args, &name)?;
         match &backup {
             Some(backup) => changes["backup"] = backup.to_string_lossy().into(),
-            None if args.flag("force", false)? => changes["forced"] = format!("{kind} was forcibly replaced").into(),
+            None if args.flag("force", false)? => {
+                changes["forced"] = format!("{kind} was forcibly replaced").into()
+            }
             None => {
                 return Err(FunctionError::Failed(format!(
                     "Specified location {name} exists and is a {}: set force or backupname",
@@ -147,7 +163,13 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
         match backup {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
             None if in_the_way.is_some() => host.remove(path)?,
-            None => ensure_parent(host, &args, path, &own, &format!("No directory to create {name} in"))?,
+            None => ensure_parent(
+                host,
+                &args,
+                path,
+                &own,
+                &format!("No directory to create {name} in"),
+            )?,
         }
         host.create_dirs_with(path, permissions)?;
         Ok(StateResult::new("", changes))
@@ -158,7 +180,9 @@ fn foretold(changes: Value) -> StateResult {
     let mut comment = String::from("The following files will be changed:\n");
     for (path, changes) in changes.as_object().into_iter().flatten() {
         let changes = changes.as_object().into_iter().flatten();
-        comment.extend(changes.map(|(key, value)| format!("{path}: {key} - {}\n", python::text(value))));
+        comment.extend(
+            changes.map(|(key, value)| format!("{path}: {key} - {}\n", python::text(value))),
+        );
     }
     StateResult::new(comment, changes)
 }

@@ -1,4 +1,5 @@
-//! `file.find`. **It refuses** Salt's `delete` and `exec`: the right to search is no right to change.
+//! `file.find`. **It refuses** Salt's `delete` and `exec`: the right to search is no right to
+//! change.
 
 use super::queries::{self, answer, kind};
 use crate::python::Regex;
@@ -9,14 +10,18 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-const BYTES: [(char, i64); 5] = [('b', 1), ('k', 1 << 10), ('m', 1 << 20), ('g', 1 << 30), ('t', 1 << 40)];
-const SECONDS: [(char, i64); 5] = [('d', 86_400), ('w', 604_800), ('h', 3_600), ('m', 60), ('s', 1)];
+const BYTES: [(char, i64); 5] =
+    [('b', 1), ('k', 1 << 10), ('m', 1 << 20), ('g', 1 << 30), ('t', 1 << 40)];
+const SECONDS: [(char, i64); 5] =
+    [('d', 86_400), ('w', 604_800), ('h', 3_600), ('m', 60), ('s', 1)];
 
 type Test<'a> = Box<dyn Fn(&Path, &Metadata) -> Result<bool, FunctionError> + 'a>;
 
 pub(super) fn find(host: &Host, args: &Args) -> Outcomes {
     let mut tests = Vec::new();
-    for key in ["name", "iname", "regex", "iregex", "type", "owner", "group", "size", "mtime", "grep"] {
+    for key in
+        ["name", "iname", "regex", "iregex", "type", "owner", "group", "size", "mtime", "grep"]
+    {
         tests.extend(args.text(key)?.map(|given| test(host, key, given)).transpose()?);
     }
     let depth_min = args.integer("mindepth")?.unwrap_or(0);
@@ -27,12 +32,12 @@ pub(super) fn find(host: &Host, args: &Args) -> Outcomes {
         let itself = host.metadata(&top)?.map(|found| (top.clone(), found));
         for (path, found) in itself.into_iter().chain(host.walk(&top, depth_max)?) {
             let is_deep_enough = path.components().count() - top.components().count() >= depth_min;
-            if tests
-                .iter()
-                .try_fold(is_deep_enough, |passed, test| if passed { test(&path, &found) } else { Ok(false) })?
-            {
-                let mut row: Vec<Value> =
-                    items(&columns).map(|key| column(host, key, &path, &found)).collect::<Result<_, _>>()?;
+            if tests.iter().try_fold(is_deep_enough, |passed, test| {
+                if passed { test(&path, &found) } else { Ok(false) }
+            })? {
+                let mut row: Vec<Value> = items(&columns)
+                    .map(|key| column(host, key, &path, &found))
+                    .collect::<Result<_, _>>()?;
                 rows.push(if row.len() == 1 { row.remove(0) } else { row.into() });
             }
         }
@@ -56,15 +61,20 @@ fn test<'a>(host: &'a Host, key: &str, given: String) -> Result<Test<'a>, Argume
             Box::new(move |path, _| Ok(glob.matches(&fold(&name(path)))))
         }
         "regex" | "iregex" => {
-            let regex = Regex::with_flags(&given, (key == "iregex").then(|| "I".into()).as_slice())?;
+            let regex =
+                Regex::with_flags(&given, (key == "iregex").then(|| "I".into()).as_slice())?;
             Box::new(move |path, _| regex.begins(&name(path)))
         }
         "type" => Box::new(move |path, found| {
             let behind = host.metadata(path).ok().flatten();
             Ok(behind.iter().chain([found]).any(|found| given.contains(kind(found).0)))
         }),
-        "owner" => Box::new(move |_, found| Ok(items(&given).any(|user| host.uid(user) == Some(found.uid())))),
-        "group" => Box::new(move |_, found| Ok(items(&given).any(|group| host.gid(group) == Some(found.gid())))),
+        "owner" => Box::new(move |_, found| {
+            Ok(items(&given).any(|user| host.uid(user) == Some(found.uid())))
+        }),
+        "group" => Box::new(move |_, found| {
+            Ok(items(&given).any(|group| host.gid(group) == Some(found.gid())))
+        }),
         "size" => {
             let (size, unit) = amount(&given, &BYTES)?;
             let sizes = match given.chars().next() {
@@ -75,14 +85,21 @@ fn test<'a>(host: &'a Host, key: &str, given: String) -> Result<Test<'a>, Argume
             Box::new(move |_, found| Ok(sizes.contains(&found.len().cast_signed())))
         }
         "mtime" => {
-            let then = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed() - amount(&given, &SECONDS)?.0;
+            let then = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed()
+                - amount(&given, &SECONDS)?.0;
             Box::new(move |_, found| {
-                Ok(if given.starts_with('-') { found.mtime() >= then } else { found.mtime() <= then })
+                Ok(if given.starts_with('-') {
+                    found.mtime() >= then
+                } else {
+                    found.mtime() <= then
+                })
             })
         }
         _ => {
             let regex = Regex::multiline(&given)?;
-            Box::new(move |path, found| Ok(found.is_file() && regex.is_in(&host.read_text(path)?.unwrap_or_default())?))
+            Box::new(move |path, found| {
+                Ok(found.is_file() && regex.is_in(&host.read_text(path)?.unwrap_or_default())?)
+            })
         }
     })
 }
@@ -90,13 +107,22 @@ fn test<'a>(host: &'a Host, key: &str, given: String) -> Result<Test<'a>, Argume
 /// Reads `+10m` or `1w2d`: the sum, and the last unit. A bare number has the first of `units`.
 fn amount(given: &str, units: &[(char, i64)]) -> Result<(i64, i64), ArgumentError> {
     let add = |(sum, _): (i64, i64), part: &str| {
-        let with_unit = units.iter().find_map(|(letter, unit)| Some((part.strip_suffix(*letter)?, *unit)));
+        let with_unit =
+            units.iter().find_map(|(letter, unit)| Some((part.strip_suffix(*letter)?, *unit)));
         let (digits, unit) = with_unit.unwrap_or((part, units[0].1));
-        Some((sum.checked_add(i64::from(digits.trim().parse::<u32>().ok()?).checked_mul(unit)?)?, unit))
+        Some((
+            sum.checked_add(i64::from(digits.trim().parse::<u32>().ok()?).checked_mul(unit)?)?,
+            unit,
+        ))
     };
-    let sum =
-        given.trim_start_matches(['+', '-']).to_lowercase().split_inclusive(char::is_alphabetic).try_fold((0, 1), add);
-    sum.ok_or_else(|| ArgumentError(format!("{given:?} is no amount such as size=+10m or mtime=-2d")))
+    let sum = given
+        .trim_start_matches(['+', '-'])
+        .to_lowercase()
+        .split_inclusive(char::is_alphabetic)
+        .try_fold((0, 1), add);
+    sum.ok_or_else(|| {
+        ArgumentError(format!("{given:?} is no amount such as size=+10m or mtime=-2d"))
+    })
 }
 
 fn column(host: &Host, key: &str, path: &Path, found: &Metadata) -> Result<Value, FunctionError> {
@@ -110,12 +136,16 @@ fn column(host: &Host, key: &str, path: &Path, found: &Metadata) -> Result<Value
         "user" => host.user_name(found.uid()).into(),
         "group" => host.group_name(found.gid()).into(),
         "md5" if !found.is_file() => "".into(),
-        "md5" => {
-            queries::hash(host, &Args::default().with("path", path.to_string_lossy()).with("form", key), "form")?.into()
-        }
+        "md5" => queries::hash(
+            host,
+            &Args::default().with("path", path.to_string_lossy()).with("form", key),
+            "form",
+        )?
+        .into(),
         _ => {
             return Err(ArgumentError(format!(
-                "print has no column {key:?}: use path, name, size, type, mode, mtime, user, group or md5"
+                "print has no column {key:?}: use path, name, size, type, mode, mtime, user, \
+                 group or md5"
             ))
             .into());
         }

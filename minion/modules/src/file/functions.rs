@@ -1,10 +1,11 @@
-//! The functions of `file` that change something. Where a state does the same, they are that state's look and act.
+//! The functions of `file` that change something. Where a state does the same, they are that
+//! state's look and act.
 
 use super::queries::{self, answer, not_found};
 use super::{Ownership, TextFile, absolute, block, lines, ownership, paths, replace, symlink};
 use crate::host::{Permissions, cannot};
 use crate::paths::{LastLink, Place};
-use crate::{Args, FunctionError, Function, HostMut, Look, Outcomes};
+use crate::{Args, Function, FunctionError, HostMut, Look, Outcomes};
 use rustix::fs::OFlags;
 use saltern_wire::Value;
 use serde_json::json;
@@ -14,16 +15,14 @@ use std::path::{Path, PathBuf};
 
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("file.append", append),
-    Function::writes("file.blockreplace", |host, args| edit(host, &args.clone().or("append_newline", false), block::look)),
+    Function::writes("file.blockreplace", |host, args| {
+        edit(host, &args.clone().or("append_newline", false), block::look)
+    }),
     Function::writes("file.chgrp", |host, args| chown(host, args, true)),
     Function::writes("file.chown", |host, args| chown(host, args, true)),
-    Function::writes("file.comment", |host, args| {
-        edit(host, args, lines::comment)
-    }),
+    Function::writes("file.comment", |host, args| edit(host, args, lines::comment)),
     Function::writes("file.copy", copy),
-    Function::writes("file.lchown", |host, args| {
-        chown(host, args, false)
-    }),
+    Function::writes("file.lchown", |host, args| chown(host, args, false)),
     Function::writes("file.link", |host, args| {
         let source = absolute(host, args, "src")?;
         host.at("make the link", absolute(host, args, "path")?.as_ref(), |place| {
@@ -34,7 +33,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("file.makedirs", |host, args| {
         let path = PathBuf::from(absolute(host, args, "path")?);
         let is_dir = args.required_text("path")?.ends_with('/');
-        mkdir(host, args, path.parent().filter(|_| !is_dir).unwrap_or(&path)).and(answer(Value::Null))
+        mkdir(host, args, path.parent().filter(|_| !is_dir).unwrap_or(&path))
+            .and(answer(Value::Null))
     }),
     Function::writes("file.mkdir", |host, args| {
         mkdir(host, args, absolute(host, args, "dir_path")?.as_ref())
@@ -60,10 +60,15 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         answer(true)
     }),
     Function::writes("file.replace", |host, args| {
-        if args.flag("search_only", false)? { queries::search(host, args) } else { edit(host, args, replace::look) }
+        if args.flag("search_only", false)? {
+            queries::search(host, args)
+        } else {
+            edit(host, args, replace::look)
+        }
     }),
     Function::writes("file.rmdir", |host, args| {
-        host.at("remove", absolute(host, args, "path")?.as_ref(), Place::remove_directory).and(answer(true))
+        host.at("remove", absolute(host, args, "path")?.as_ref(), Place::remove_directory)
+            .and(answer(true))
     }),
     Function::writes("file.set_mode", |host, args| {
         let mode = ownership::mode(args, "mode")?;
@@ -80,11 +85,10 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("file.truncate", |host, args| {
         let path = host.follow(absolute(host, args, "path")?)?;
         let length = args.integer("length")?.unwrap_or(0);
-        host.at("truncate", &path, |place| place.open(OFlags::WRONLY)?.set_len(length)).and(answer(Value::Null))
+        host.at("truncate", &path, |place| place.open(OFlags::WRONLY)?.set_len(length))
+            .and(answer(Value::Null))
     }),
-    Function::writes("file.uncomment", |host, args| {
-        edit(host, args, lines::uncomment)
-    }),
+    Function::writes("file.uncomment", |host, args| edit(host, args, lines::uncomment)),
     Function::writes("file.write", |host, args| {
         let path = absolute(host, args, "path")?;
         let (text, count) = given_lines(args)?;
@@ -118,12 +122,20 @@ fn append(host: &HostMut, args: &Args) -> Outcomes {
 fn edit(host: &HostMut, args: &Args, look: Look) -> Outcomes {
     let path = absolute(host, args, "path")?;
     if host.metadata(&path)?.is_none() {
-        return if args.flag("ignore_if_missing", false)? { answer(false) } else { Err(not_found(&path)) };
+        return if args.flag("ignore_if_missing", false)? {
+            answer(false)
+        } else {
+            Err(not_found(&path))
+        };
     }
     let found = look(host, &args.clone().with("name", path))?;
     let report = if args.flag("dry_run", false)? { found.foretell() } else { found.act(host)? };
     let diff = report.changes["diff"].as_str();
-    if args.flag("show_changes", true)? { answer(diff.unwrap_or_default()) } else { answer(diff.is_some()) }
+    if args.flag("show_changes", true)? {
+        answer(diff.unwrap_or_default())
+    } else {
+        answer(diff.is_some())
+    }
 }
 
 fn chown(host: &HostMut, args: &Args, follows: bool) -> Outcomes {
@@ -144,7 +156,8 @@ fn link(host: &HostMut, args: &Args) -> Outcomes {
     if !may_replace && host.link(&path).is_some_and(|has| has != Path::new(&target)) {
         return Err(cannot("make the link", path)("another link is there; set force"));
     }
-    let args = args.clone().with("name", path).with("target", target).with("inherit_user_and_group", true);
+    let args =
+        args.clone().with("name", path).with("target", target).with("inherit_user_and_group", true);
     symlink::look(host, &args)?.act(host).and(answer(true))
 }
 

@@ -27,7 +27,11 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let is_new = host.metadata(&name)?.is_none();
     if is_new && !args.flag("create_if_missing", false)? {
         let is_ignored = args.flag("ignore_if_missing", false)?;
-        return if is_ignored { Found::as_wanted(format!("unable to open {name}")) } else { text::not_found(&name) };
+        return if is_ignored {
+            Found::as_wanted(format!("unable to open {name}"))
+        } else {
+            text::not_found(&name)
+        };
     }
     let file = TextFile::read_or_empty(host, args, &name)?;
     let prunes = args.flag("prune", false)?;
@@ -56,7 +60,11 @@ fn settings(args: &Args) -> Result<Vec<Setting>, ArgumentError> {
     }
     let lines_left = args.integer("count")?.unwrap_or(1);
     let setting = |(key, value): (&String, _)| {
-        Ok(Setting { key: words::line("key", key)?, value: words::line("value", &python::text(value))?, lines_left })
+        Ok(Setting {
+            key: words::line("key", key)?,
+            value: words::line("value", &python::text(value))?,
+            lines_left,
+        })
     };
     pairs.iter().map(setting).collect()
 }
@@ -75,7 +83,8 @@ impl Syntax {
     fn edit(&self, line: &str, settings: &mut [Setting]) -> Option<String> {
         let bare = self.bare(line);
         let (key, value) = bare.split_once(&self.separator)?;
-        let setting = settings.iter_mut().find(|setting| same(&setting.key, key, self.key_ignore_case))?;
+        let setting =
+            settings.iter_mut().find(|setting| same(&setting.key, key, self.key_ignore_case))?;
         let lines_left = setting.lines_left;
         setting.lines_left -= i64::from(lines_left > 0);
         match (bare != line, lines_left) {
@@ -91,7 +100,9 @@ impl Syntax {
     }
 
     fn bare<'a>(&self, line: &'a str) -> &'a str {
-        self.uncomment.as_ref().map_or(line.trim_start(), |signs| line.trim_start_matches(|c| signs.contains(c)))
+        self.uncomment
+            .as_ref()
+            .map_or(line.trim_start(), |signs| line.trim_start_matches(|c| signs.contains(c)))
     }
 
     fn line(&self, key: &str, value: &str) -> String {

@@ -5,7 +5,7 @@
 use super::text::Backup;
 use super::{Ownership, TextFile, absolute, diff, ownership, text};
 use crate::python::{self, Regex};
-use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, StateResult};
+use crate::{Args, ArgumentError, Found, FunctionError, Host, Looked, StateResult};
 use saltern_wire::Map;
 
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
@@ -23,7 +23,10 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         None => Map::from_iter([("new".into(), name.clone().into())]),
     };
     if new != file.text {
-        changes.insert("diff".into(), diff::shown(&args, file.text.as_bytes(), new.as_bytes())?.into());
+        changes.insert(
+            "diff".into(),
+            diff::shown(&args, file.text.as_bytes(), new.as_bytes())?.into(),
+        );
     }
     if changes.is_empty() {
         return Found::as_wanted("No changes needed to be made");
@@ -36,19 +39,26 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 
 fn backup_ending(host: &Host) -> String {
     let micros = i64::try_from(host.context.clock.wall_unix_micros()).unwrap_or_default();
-    jiff::Timestamp::from_microsecond(micros).unwrap_or_default().strftime(".%Y-%m-%d-%H-%M-%S").to_string()
+    jiff::Timestamp::from_microsecond(micros)
+        .unwrap_or_default()
+        .strftime(".%Y-%m-%d-%H-%M-%S")
+        .to_string()
 }
 
 fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
     let mode = args.choice("mode", &["ensure", "insert", "replace", "delete"])?;
-    let mode = mode.ok_or_else(|| ArgumentError("it needs a mode: ensure, insert, replace or delete".into()))?;
+    let mode = mode.ok_or_else(|| {
+        ArgumentError("it needs a mode: ensure, insert, replace or delete".into())
+    })?;
     let content = args.get("content").map(python::text).or((mode == "delete").then(String::new));
     let content = content.ok_or_else(|| ArgumentError(format!("the mode {mode} needs content")))?;
     let lines = text.split_inclusive('\n').map(Into::into).collect();
     let ends_open = !text.is_empty() && !text.ends_with('\n');
     let mut edit = Edit { lines, content, indents: args.flag("indent", true)?, ends_open };
     match (mode, args.choice("location", &["start", "end"])?) {
-        ("insert", Some("start")) if !edit.stands_from(0) => edit.lines.insert(0, edit.content.trim_end().into()),
+        ("insert", Some("start")) if !edit.stands_from(0) => {
+            edit.lines.insert(0, edit.content.trim_end().into())
+        }
         ("insert", Some("end")) if !edit.stands_before(edit.lines.len()) => edit.append(),
         ("insert", Some(_)) => {}
         ("insert" | "ensure", _) => edit.place(args, mode == "ensure")?,
@@ -69,7 +79,8 @@ struct Edit {
 impl Edit {
     fn change_match(&mut self, args: &Args, deletes: bool) -> Result<(), FunctionError> {
         let has_neighbour = args.get("before").or(args.get("after")).is_some();
-        let pattern = args.filled_text("match")?.or_else(|| (!has_neighbour).then(|| self.content.clone()));
+        let pattern =
+            args.filled_text("match")?.or_else(|| (!has_neighbour).then(|| self.content.clone()));
         let Some(&at) = self.find(pattern)?.first() else { return Ok(()) };
         if deletes {
             let matched = self.lines[at].clone();
@@ -86,12 +97,16 @@ impl Edit {
         let (at, model) = match (self.neighbour(args, "after")?, self.neighbour(args, "before")?) {
             (Some(after), Some(before)) if ensures => return self.ensure_between(after, before),
             (_, Some(before)) if self.stands_before(before) => return Ok(()),
-            (_, Some(before)) if ensures => (before, before.checked_sub(1).unwrap_or(self.lines.len())),
+            (_, Some(before)) if ensures => {
+                (before, before.checked_sub(1).unwrap_or(self.lines.len()))
+            }
             (_, Some(before)) => (before, before),
             (Some(after), None) if self.stands_from(after + 1) => return Ok(()),
             (Some(after), None) => (after + 1, after),
             (None, None) => {
-                return Err(FunctionError::Failed("No line matches before or after, so the new one has no place".into()));
+                return Err(FunctionError::Failed(
+                    "No line matches before or after, so the new one has no place".into(),
+                ));
             }
         };
         self.lines.insert(at, self.indented_as(model));
@@ -103,12 +118,17 @@ impl Edit {
             Some(1) => self.lines.insert(before, self.indented_as(after)),
             Some(2) => self.lines[after + 1] = self.indented_as(after),
             _ if (after + 1..before).any(|at| self.stands_from(at)) => {}
-            _ => return Err(FunctionError::Failed("At most one line may stand between after and before".into())),
+            _ => {
+                return Err(FunctionError::Failed(
+                    "At most one line may stand between after and before".into(),
+                ));
+            }
         }
         Ok(())
     }
 
-    /// As in Salt, an empty line comes between where the file ends with a line break, and the new one gets none.
+    /// As in Salt, an empty line comes between where the file ends with a line break, and the new
+    /// one gets none.
     fn append(&mut self) {
         self.ends_open = true;
         if self.lines.last().is_some_and(|last| last.ends_with('\n')) {
@@ -121,13 +141,17 @@ impl Edit {
         match self.find(args.filled_text(side)?)?[..] {
             [] => Ok(None),
             [at] => Ok(Some(at)),
-            _ => Err(FunctionError::Failed(format!("Several lines match {side}: make its pattern narrower"))),
+            _ => Err(FunctionError::Failed(format!(
+                "Several lines match {side}: make its pattern narrower"
+            ))),
         }
     }
 
     /// The lines that hold `pattern`, as a regular expression or as it is.
     fn find(&self, pattern: Option<String>) -> Result<Vec<usize>, FunctionError> {
-        let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else { return Ok(Vec::new()) };
+        let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else {
+            return Ok(Vec::new());
+        };
         let regex = Regex::with_flags(&pattern, &["S".into()])?;
         let mut found = Vec::new();
         for (at, line) in self.lines.iter().enumerate() {
@@ -156,13 +180,23 @@ impl Edit {
             return self.content.clone();
         }
         let model = self.lines.get(model).map_or("", String::as_str);
-        model.chars().take_while(|c| " \t".contains(*c)).chain(self.content.trim_start().chars()).collect()
+        model
+            .chars()
+            .take_while(|c| " \t".contains(*c))
+            .chain(self.content.trim_start().chars())
+            .collect()
     }
 
     /// With the line breaks of `old`.
     fn into_text(mut self, old: &str) -> String {
         let line_break = if old.contains("\r\n") { "\r\n" } else { "\n" };
-        for line in self.lines.iter_mut().rev().skip(self.ends_open.into()).filter(|line| !line.ends_with('\n')) {
+        for line in self
+            .lines
+            .iter_mut()
+            .rev()
+            .skip(self.ends_open.into())
+            .filter(|line| !line.ends_with('\n'))
+        {
             *line = format!("{}{line_break}", line.trim_end());
         }
         self.lines.concat()

@@ -3,7 +3,7 @@
 use super::text::Backup;
 use super::{TextFile, absolute, text};
 use crate::python::{self, Regex};
-use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked};
+use crate::{Args, ArgumentError, Found, FunctionError, Host, Looked};
 
 pub(super) fn append(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
@@ -14,7 +14,11 @@ pub(super) fn append(host: &Host, args: &Args) -> Looked {
     };
     let more = lacking(args, &file.text, chunks)?;
     let new = text::appended(&file.text, &more);
-    file.wanted(new, &format!("File {name} is in correct state"), &format!("Appended {} lines", more.lines().count()))
+    file.wanted(
+        new,
+        &format!("File {name} is in correct state"),
+        &format!("Appended {} lines", more.lines().count()),
+    )
 }
 
 pub(super) fn prepend(host: &Host, args: &Args) -> Looked {
@@ -31,14 +35,20 @@ pub(super) fn prepend(host: &Host, args: &Args) -> Looked {
         lacking(args, &file.text, chunks)?
     };
     let new = format!("{more}{}", file.text);
-    file.wanted(new, &format!("File {name} is in correct state"), &format!("Prepended {} lines", more.lines().count()))
+    file.wanted(
+        new,
+        &format!("File {name} is in correct state"),
+        &format!("Prepended {} lines", more.lines().count()),
+    )
 }
 
 /// The pieces of text that are each looked for as a whole.
 fn chunks(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     match text::of_sources(host, args)? {
         texts if !texts.is_empty() => Ok(texts),
-        _ if args.get("text").is_none() => Err(ArgumentError("it needs text, source or sources".into()).into()),
+        _ if args.get("text").is_none() => {
+            Err(ArgumentError("it needs text, source or sources".into()).into())
+        }
         _ => Ok(args.list("text").iter().map(python::text).collect()),
     }
 }
@@ -52,7 +62,8 @@ fn lacking(args: &Args, text: &str, chunks: Vec<String>) -> Result<String, Funct
         let is_there = if is_loose {
             has_words(text, &chunk)
         } else {
-            text.contains(&chunk) || Regex::multiline(&chunk).map_or(Ok(false), |regex| regex.is_in(text))?
+            text.contains(&chunk)
+                || Regex::multiline(&chunk).map_or(Ok(false), |regex| regex.is_in(text))?
         };
         if !is_there {
             lines += &python::whole_lines(&chunk);
@@ -61,7 +72,8 @@ fn lacking(args: &Args, text: &str, chunks: Vec<String>) -> Result<String, Funct
     Ok(lines)
 }
 
-/// Whether whole lines of `text` are the words of `chunk`, with any white space between them, or none.
+/// Whether whole lines of `text` are the words of `chunk`, with any white space between them, or
+/// none.
 fn has_words(text: &str, chunk: &str) -> bool {
     let mut starts = [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1));
     starts.any(|start| {
@@ -76,7 +88,8 @@ pub(super) fn comment(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let pattern = CommentPattern::read(args)?;
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
-    let indent = if pattern.regex.trim_start_matches("(?i)").starts_with('^') { "" } else { r"\s*" };
+    let indent =
+        if pattern.regex.trim_start_matches("(?i)").starts_with('^') { "" } else { r"\s*" };
     let sign = &pattern.sign;
     let active = pattern.behind(indent)?;
     let mut new = String::new();
@@ -90,7 +103,11 @@ pub(super) fn comment(host: &Host, args: &Args) -> Looked {
         }
         return pattern.not_found();
     }
-    file.with_backup(Backup::BesideFile)?.wanted(new, "Pattern already commented", "Commented lines successfully")
+    file.with_backup(Backup::BesideFile)?.wanted(
+        new,
+        "Pattern already commented",
+        "Commented lines successfully",
+    )
 }
 
 pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
@@ -109,7 +126,11 @@ pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
     if new == file.text && !pattern.behind("^[ \t]*")?.is_in(&new)? {
         return pattern.not_found();
     }
-    file.with_backup(Backup::BesideFile)?.wanted(new, "Pattern already uncommented", "Uncommented lines successfully")
+    file.with_backup(Backup::BesideFile)?.wanted(
+        new,
+        "Pattern already uncommented",
+        "Uncommented lines successfully",
+    )
 }
 
 /// The arguments `regex` and `char`.
@@ -120,14 +141,22 @@ struct CommentPattern {
 
 impl CommentPattern {
     fn read(args: &Args) -> Result<Self, ArgumentError> {
-        Ok(Self { regex: args.required_text("regex")?, sign: args.filled_text("char")?.unwrap_or_else(|| "#".into()) })
+        Ok(Self {
+            regex: args.required_text("regex")?,
+            sign: args.filled_text("char")?.unwrap_or_else(|| "#".into()),
+        })
     }
 
     /// The pattern with `prefix` in the place of its `^`.
     fn behind(&self, prefix: &str) -> Result<Regex, ArgumentError> {
-        let flags =
-            ["(?i)", "(?m)", "(?s)", "(?x)"].into_iter().find(|flags| self.regex.starts_with(flags)).unwrap_or("");
-        Regex::multiline(&format!("{flags}{prefix}(?:{})", self.regex[flags.len()..].trim_start_matches('^')))
+        let flags = ["(?i)", "(?m)", "(?s)", "(?x)"]
+            .into_iter()
+            .find(|flags| self.regex.starts_with(flags))
+            .unwrap_or("");
+        Regex::multiline(&format!(
+            "{flags}{prefix}(?:{})",
+            self.regex[flags.len()..].trim_start_matches('^')
+        ))
     }
 
     fn not_found(&self) -> Looked {

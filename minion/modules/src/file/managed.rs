@@ -5,7 +5,7 @@ use super::{Ownership, absolute, attributes, diff, ensure_parent, ownership};
 use crate::host::{CACHE_DIR, Permissions, cannot};
 use crate::paths::TemporaryFile;
 use crate::source::Origin;
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, StateResult};
+use crate::{Args, Found, FunctionError, Host, HostMut, Looked, Program, StateResult};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::fs::Metadata;
@@ -25,8 +25,10 @@ struct Managed {
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["source", "contents", "contents_pillar", "contents_grains"])?;
     let has_source = args.filled("source").is_some();
-    let keeps_mode = has_source && args.text("mode")?.is_some_and(|mode| mode.eq_ignore_ascii_case("keep"));
-    let mut file = Managed::find(host, args, if keeps_mode { None } else { ownership::mode(args, "mode")? })?;
+    let keeps_mode =
+        has_source && args.text("mode")?.is_some_and(|mode| mode.eq_ignore_ascii_case("keep"));
+    let mut file =
+        Managed::find(host, args, if keeps_mode { None } else { ownership::mode(args, "mode")? })?;
     if let Some(comment) = file.left_out(host)? {
         return Found::as_wanted(comment);
     }
@@ -49,11 +51,15 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
                 file.compare(host, Some(content))?.act(host)
             });
         };
-        if checksum.map_or(Ok(false), |checksum| checksum.matches(old)).map_err(cannot("read", &file.name))? {
+        if checksum
+            .map_or(Ok(false), |checksum| checksum.matches(old))
+            .map_err(cannot("read", &file.name))?
+        {
             return file.compare(host, None);
         }
     } else if keeps_mode {
-        let source = origin.fetch(host)?.open()?.metadata().map_err(cannot("look at", &origin.url))?;
+        let source =
+            origin.fetch(host)?.open()?.metadata().map_err(cannot("look at", &origin.url))?;
         file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
     }
     let content = Content::of_source(host, args, &origin, &file.name)?;
@@ -129,7 +135,10 @@ impl Managed {
         }
         let content = content.filter(|_| changes.contains_key("diff"));
         let skip_req = is_ignored && changes.len() == 1;
-        let report = StateResult { skip_req, ..StateResult::new(format!("File {name} updated"), changes.clone()) };
+        let report = StateResult {
+            skip_req,
+            ..StateResult::new(format!("File {name} updated"), changes.clone())
+        };
         Found::differs(StateResult { skip_req, ..self.foretold(changes.into()) }, move |host| {
             self.act(host, content).map(|()| report)
         })
@@ -142,7 +151,10 @@ impl Managed {
         let mut comment = format!("File {name} updated");
         let mut changes = json!({"diff": "New file"});
         match &content {
-            None => (changes, comment) = (json!({"new": format!("file {name} created")}), "Empty file".into()),
+            None => {
+                (changes, comment) =
+                    (json!({"new": format!("file {name} created")}), "Empty file".into())
+            }
             Some(content) if args.flag("new_file_diff", false)? => {
                 let [old, new] = content.differs_from(io::empty(), name)?.unwrap_or_default();
                 changes = json!({"diff": diff::shown(args, &old, &new)?});
@@ -167,38 +179,71 @@ impl Managed {
         let path = &self.path;
         let mut permissions = self.ownership.permissions(host)?;
         let Some(content) = content else {
-            return attributes::around(host, args, path, || host.set_permissions(path, permissions));
+            return attributes::around(host, args, path, || {
+                host.set_permissions(path, permissions)
+            });
         };
         if host.link(path).is_some()
             && let Ok(Some(behind)) = host.metadata(path)
             && behind.is_file()
         {
-            // What replaces a link is as private as the file that the link led to, and never set-id. A refused link passes nothing on.
+            // What replaces a link is as private as the file that the link led to, and never
+            // set-id. A refused link passes nothing on.
             let behind = Permissions::of(&behind);
-            permissions = permissions.or(Permissions { mode: behind.mode.map(|mode| mode & 0o777), ..behind });
+            permissions = permissions
+                .or(Permissions { mode: behind.mode.map(|mode| mode & 0o777), ..behind });
         }
         self.check(host, &content, permissions)?;
-        ensure_parent(host, args, path, &self.ownership.of_parents(args)?, "Parent directory not present")?;
+        ensure_parent(
+            host,
+            args,
+            path,
+            &self.ownership.of_parents(args)?,
+            "Parent directory not present",
+        )?;
         self.back_up(host)?;
-        attributes::around(host, args, path, || host.replace(path, &mut content.open()?, permissions))
+        attributes::around(host, args, path, || {
+            host.replace(path, &mut content.open()?, permissions)
+        })
     }
 
-    /// Runs `check_cmd` on a copy. The copy is its owner's alone: the directory of the real file may be what keeps it secret.
-    fn check(&self, host: &HostMut, content: &Content, permissions: Permissions) -> Result<(), FunctionError> {
-        for command in self.args.filled("check_cmd").map_or(Ok(Vec::new()), |_| self.args.texts("check_cmd"))? {
-            let dir = self.args.filled_text("tmp_dir")?.map_or_else(std::env::temp_dir, |dir| host.path(dir));
+    /// Runs `check_cmd` on a copy. The copy is its owner's alone: the directory of the real file
+    /// may be what keeps it secret.
+    fn check(
+        &self,
+        host: &HostMut,
+        content: &Content,
+        permissions: Permissions,
+    ) -> Result<(), FunctionError> {
+        for command in self
+            .args
+            .filled("check_cmd")
+            .map_or(Ok(Vec::new()), |_| self.args.texts("check_cmd"))?
+        {
+            let dir = self
+                .args
+                .filled_text("tmp_dir")?
+                .map_or_else(std::env::temp_dir, |dir| host.path(dir));
             let suffix = self.args.text("tmp_ext")?.unwrap_or_default();
             let mut content = content.open()?;
             let reader = host.with_login(Program::default()).runas.and_then(|user| host.uid(&user));
-            let copy = TemporaryFile::create(&dir, &suffix, reader, permissions.uid).and_then(|(copy, mut file)| {
-                io::copy(&mut content, &mut file)?;
-                Permissions { mode: permissions.mode.map(|mode| mode & 0o770), ..permissions }.apply(&file)?;
-                Ok(copy)
-            });
+            let copy = TemporaryFile::create(&dir, &suffix, reader, permissions.uid).and_then(
+                |(copy, mut file)| {
+                    io::copy(&mut content, &mut file)?;
+                    Permissions { mode: permissions.mode.map(|mode| mode & 0o770), ..permissions }
+                        .apply(&file)?;
+                    Ok(copy)
+                },
+            );
             let copy = copy.map_err(cannot("write a copy for check_cmd to", dir))?;
             let line = format!("{} \"$1\"", command.trim_end());
             let shell = host.grain("shell").unwrap_or("/bin/sh");
-            let ran = host.run(&Program::new(shell).args(["-c", &line, shell, &copy.path().to_string_lossy()]))?;
+            let ran = host.run(&Program::new(shell).args([
+                "-c",
+                &line,
+                shell,
+                &copy.path().to_string_lossy(),
+            ]))?;
             if ran.retcode != 0 {
                 let said: String = [ran.stdout, ran.stderr]
                     .iter()
@@ -213,11 +258,19 @@ impl Managed {
 
     /// With `backup: minion`, keeps the old content under its path and the time.
     fn back_up(&self, host: &HostMut) -> Result<(), FunctionError> {
-        let is_asked = self.args.get("backup").is_some_and(|place| place == "minion" || place == "both");
-        let Some(found) = self.found.as_ref().filter(|found| is_asked && found.is_file()) else { return Ok(()) };
+        let is_asked =
+            self.args.get("backup").is_some_and(|place| place == "minion" || place == "both");
+        let Some(found) = self.found.as_ref().filter(|found| is_asked && found.is_file()) else {
+            return Ok(());
+        };
         let now = i64::try_from(host.context.clock.wall_unix_micros()).unwrap_or_default();
-        let now = jiff::Timestamp::from_microsecond(now).unwrap_or_default().strftime("%a_%b_%d_%H:%M:%S_%6f_%Y");
-        let backup = PathBuf::from(format!("{CACHE_DIR}/file_backup{}_{now}", host.resolve(&self.path).display()));
+        let now = jiff::Timestamp::from_microsecond(now)
+            .unwrap_or_default()
+            .strftime("%a_%b_%d_%H:%M:%S_%6f_%Y");
+        let backup = PathBuf::from(format!(
+            "{CACHE_DIR}/file_backup{}_{now}",
+            host.resolve(&self.path).display()
+        ));
         host.create_cache_dir(backup.parent().unwrap_or(Path::new(CACHE_DIR)))?;
         host.replace(&backup, &mut host.open_existing(&self.path)?, Permissions::of(found))
     }

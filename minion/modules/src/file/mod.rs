@@ -1,7 +1,8 @@
-//! `file.*`: files, directories and links. This file has the table of states; [`functions`] has what people run by hand.
+//! `file.*`: files, directories and links. This file has the table of states; [`functions`] has
+//! what people run by hand.
 //!
-//! **Invariants.** Content is replaced in one step, with its owner and mode already set. Links are followed by the rule of
-//! [`crate::paths`]. Names in a directory may be any bytes.
+//! **Invariants.** Content is replaced in one step, with its owner and mode already set. Links are
+//! followed by the rule of [`crate::paths`]. Names in a directory may be any bytes.
 //!
 //! **Caveat.** An edited file is a new file: other hard links keep the old content.
 
@@ -31,7 +32,7 @@ pub(crate) use ownership::Ownership;
 pub(crate) use queries::QUERIES;
 pub(crate) use text::TextFile;
 
-use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, State, parameters};
+use crate::{Args, ArgumentError, Found, FunctionError, Host, HostMut, State, parameters};
 use std::path::Path;
 
 pub(super) const STATES: &[State] = &[
@@ -51,8 +52,9 @@ pub(super) const STATES: &[State] = &[
         "file.append",
         "Adds text at the end of a file, unless it is in there.",
         parameters!(
-            "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', sources=None, \
-             source_hashes=None, defaults=None, context=None, ignore_whitespace=True, show_changes=True"
+            "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', \
+             sources=None, source_hashes=None, defaults=None, context=None, \
+             ignore_whitespace=True, show_changes=True"
         ),
         lines::append,
     ),
@@ -60,9 +62,10 @@ pub(super) const STATES: &[State] = &[
         "file.blockreplace",
         "Keeps the text between two markers.",
         parameters!(
-            "name, marker_start='#-- start managed zone --', marker_end='#-- end managed zone --', source=None, \
-             source_hash=None, template='jinja', sources=None, source_hashes=None, defaults=None, context=None, content='', \
-             append_if_not_found=False, prepend_if_not_found=False, backup='.bak', show_changes=True, append_newline=None, \
+            "name, marker_start='#-- start managed zone --', marker_end='#-- end managed zone --', \
+             source=None, source_hash=None, template='jinja', sources=None, source_hashes=None, \
+             defaults=None, context=None, content='', append_if_not_found=False, \
+             prepend_if_not_found=False, backup='.bak', show_changes=True, append_newline=None, \
              insert_before_match=None, insert_after_match=None"
         ),
         block::look,
@@ -77,8 +80,8 @@ pub(super) const STATES: &[State] = &[
         "file.copy",
         "Copies a file or directory of the host, unless the copy is there.",
         parameters!(
-            "name, source, force=False, makedirs=False, preserve=False, user=None, group=None, mode=None, dir_mode=None, \
-             subdir=False, **kwargs"
+            "name, source, force=False, makedirs=False, preserve=False, user=None, group=None, \
+             mode=None, dir_mode=None, subdir=False, **kwargs"
         ),
         paths::copy,
     ),
@@ -86,20 +89,27 @@ pub(super) const STATES: &[State] = &[
         "file.directory",
         "Keeps a directory with its owner and mode, and those of its content.",
         parameters!(
-            "name, user=None, group=None, recurse=None, max_depth=None, dir_mode=None, file_mode=None, makedirs=False, \
-             clean=False, exclude_pat=None, follow_symlinks=False, force=False, backupname=None, allow_symlink=True, \
-             children_only=False, **kwargs"
+            "name, user=None, group=None, recurse=None, max_depth=None, dir_mode=None, \
+             file_mode=None, makedirs=False, clean=False, exclude_pat=None, follow_symlinks=False, \
+             force=False, backupname=None, allow_symlink=True, children_only=False, **kwargs"
         ),
         directory::look,
     ),
-    State::new("file.exists", "Fails unless the path exists.", parameters!("name, **kwargs"), paths::exists),
+    State::new(
+        "file.exists",
+        "Fails unless the path exists.",
+        parameters!("name, **kwargs"),
+        paths::exists,
+    ),
     State::new(
         "file.keyvalue",
         "Keeps the values of keys in a file with one on each line.",
         parameters!(
-            "name, key=None, value=None, key_values=None, separator='=', append_if_not_found=False, \
-             prepend_if_not_found=False, search_only=False, show_changes=True, ignore_if_missing=False, count=1, \
-             uncomment=None, key_ignore_case=False, value_ignore_case=False, create_if_missing=False, prune=False"
+            "name, key=None, value=None, key_values=None, separator='=', \
+             append_if_not_found=False, prepend_if_not_found=False, search_only=False, \
+             show_changes=True, ignore_if_missing=False, count=1, uncomment=None, \
+             key_ignore_case=False, value_ignore_case=False, create_if_missing=False, \
+             prune=False"
         ),
         keyvalue::look,
     ),
@@ -107,8 +117,9 @@ pub(super) const STATES: &[State] = &[
         "file.line",
         "Ensures, inserts, replaces or deletes one line.",
         parameters!(
-            "name, content=None, match=None, mode=None, location=None, before=None, after=None, show_changes=True, \
-             backup=False, quiet=False, indent=True, create=False, user=None, group=None, file_mode=None"
+            "name, content=None, match=None, mode=None, location=None, before=None, after=None, \
+             show_changes=True, backup=False, quiet=False, indent=True, create=False, user=None, \
+             group=None, file_mode=None"
         ),
         |host, args| Found::or_lacking(line::look(host, args)),
     ),
@@ -116,24 +127,33 @@ pub(super) const STATES: &[State] = &[
         "file.managed",
         "Keeps a file with its content, owner and mode.",
         parameters!(
-            "name, source=None, source_hash='', source_hash_name=None, keep_source=True, user=None, group=None, mode=None, \
-             attrs=None, template=None, makedirs=False, dir_mode=None, context=None, replace=True, defaults=None, backup='', \
-             show_changes=True, create=True, contents=None, tmp_dir=None, tmp_ext='', contents_pillar=None, \
-             contents_grains=None, contents_newline=True, contents_delimiter=':', encoding=None, encoding_errors='strict', \
-             allow_empty=True, follow_symlinks=True, check_cmd=None, skip_verify=False, selinux=None, verify_ssl=True, \
-             use_etag=False, signature=None, source_hash_sig=None, signed_by_any=None, signed_by_all=None, keyring=None, \
-             gnupghome=None, ignore_ordering=False, ignore_whitespace=False, ignore_comment_characters=None, \
+            "name, source=None, source_hash='', source_hash_name=None, keep_source=True, \
+             user=None, group=None, mode=None, attrs=None, template=None, makedirs=False, \
+             dir_mode=None, context=None, replace=True, defaults=None, backup='', \
+             show_changes=True, create=True, contents=None, tmp_dir=None, tmp_ext='', \
+             contents_pillar=None, contents_grains=None, contents_newline=True, \
+             contents_delimiter=':', encoding=None, encoding_errors='strict', allow_empty=True, \
+             follow_symlinks=True, check_cmd=None, skip_verify=False, selinux=None, \
+             verify_ssl=True, use_etag=False, signature=None, source_hash_sig=None, \
+             signed_by_any=None, signed_by_all=None, keyring=None, gnupghome=None, \
+             ignore_ordering=False, ignore_whitespace=False, ignore_comment_characters=None, \
              new_file_diff=False, sig_backend='gpg', **kwargs"
         ),
         managed::look,
     ),
-    State::new("file.missing", "Fails if the path exists.", parameters!("name, **kwargs"), paths::missing),
+    State::new(
+        "file.missing",
+        "Fails if the path exists.",
+        parameters!("name, **kwargs"),
+        paths::missing,
+    ),
     State::new(
         "file.prepend",
         "Adds text at the beginning of a file, unless it is in there.",
         parameters!(
-            "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', sources=None, \
-             source_hashes=None, defaults=None, context=None, header=None, show_changes=True"
+            "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', \
+             sources=None, source_hashes=None, defaults=None, context=None, header=None, \
+             show_changes=True"
         ),
         lines::prepend,
     ),
@@ -141,10 +161,10 @@ pub(super) const STATES: &[State] = &[
         "file.recurse",
         "Keeps a directory equal to one of the state tree.",
         parameters!(
-            "name, source, keep_source=True, clean=False, user=None, group=None, dir_mode=None, file_mode=None, \
-             sym_mode=None, template=None, context=None, replace=True, defaults=None, include_empty=False, backup='', \
-             include_pat=None, exclude_pat=None, maxdepth=None, keep_symlinks=False, force_symlinks=False, merge=False, \
-             **kwargs"
+            "name, source, keep_source=True, clean=False, user=None, group=None, dir_mode=None, \
+             file_mode=None, sym_mode=None, template=None, context=None, replace=True, \
+             defaults=None, include_empty=False, backup='', include_pat=None, exclude_pat=None, \
+             maxdepth=None, keep_symlinks=False, force_symlinks=False, merge=False, **kwargs"
         ),
         recurse::look,
     ),
@@ -158,9 +178,9 @@ pub(super) const STATES: &[State] = &[
         "file.replace",
         "Replaces what a regular expression matches.",
         parameters!(
-            "name, pattern, repl, count=0, flags=8, bufsize=1, append_if_not_found=False, prepend_if_not_found=False, \
-             not_found_content=None, backup='.bak', show_changes=True, ignore_if_missing=False, backslash_literal=False, \
-             encoding=None"
+            "name, pattern, repl, count=0, flags=8, bufsize=1, append_if_not_found=False, \
+             prepend_if_not_found=False, not_found_content=None, backup='.bak', show_changes=True, \
+             ignore_if_missing=False, backslash_literal=False, encoding=None"
         ),
         replace::look,
     ),
@@ -168,9 +188,10 @@ pub(super) const STATES: &[State] = &[
         "file.serialize",
         "Keeps data in a file, as YAML or JSON.",
         parameters!(
-            "name, dataset=None, dataset_pillar=None, user=None, group=None, mode=None, backup='', makedirs=False, \
-             show_changes=True, create=True, merge_if_exists=False, encoding=None, encoding_errors='strict', serializer=None, \
-             serializer_opts=None, deserializer_opts=None, check_cmd=None, tmp_dir=None, tmp_ext='', **kwargs"
+            "name, dataset=None, dataset_pillar=None, user=None, group=None, mode=None, backup='', \
+             makedirs=False, show_changes=True, create=True, merge_if_exists=False, encoding=None, \
+             encoding_errors='strict', serializer=None, serializer_opts=None, \
+             deserializer_opts=None, check_cmd=None, tmp_dir=None, tmp_ext='', **kwargs"
         ),
         managed::serialize,
     ),
@@ -178,8 +199,9 @@ pub(super) const STATES: &[State] = &[
         "file.symlink",
         "Keeps a symbolic link.",
         parameters!(
-            "name, target, force=False, backupname=None, makedirs=False, user=None, group=None, mode=None, atomic=False, \
-             disallow_copy_and_unlink=False, inherit_user_and_group=False, follow_symlinks=True, **kwargs"
+            "name, target, force=False, backupname=None, makedirs=False, user=None, group=None, \
+             mode=None, atomic=False, disallow_copy_and_unlink=False, \
+             inherit_user_and_group=False, follow_symlinks=True, **kwargs"
         ),
         symlink::look,
     ),
@@ -197,7 +219,8 @@ pub(super) const STATES: &[State] = &[
     ),
 ];
 
-/// An argument that is an absolute path, with `~` and `~user` expanded and without a slash at its end.
+/// An argument that is an absolute path, with `~` and `~user` expanded and without a slash at its
+/// end.
 pub(crate) fn absolute(host: &Host, args: &Args, argument: &str) -> Result<String, ArgumentError> {
     let path = expand_home(host, &args.required_text(argument)?);
     if !path.starts_with('/') {
@@ -209,11 +232,13 @@ pub(crate) fn absolute(host: &Host, args: &Args, argument: &str) -> Result<Strin
 fn expand_home(host: &Host, path: &str) -> String {
     let Some(rest) = path.strip_prefix('~') else { return path.into() };
     let (user, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let home = if user.is_empty() { host.home(&ownership::own_user(host)) } else { host.home(user) };
+    let home =
+        if user.is_empty() { host.home(&ownership::own_user(host)) } else { host.home(user) };
     home.map_or_else(|| path.into(), |home| home + rest)
 }
 
-/// Makes sure of the directory that `path` lies in: makes it if `makedirs` says so, and otherwise fails with `complaint`.
+/// Makes sure of the directory that `path` lies in: makes it if `makedirs` says so, and otherwise
+/// fails with `complaint`.
 fn ensure_parent(
     host: &HostMut,
     args: &Args,
@@ -224,7 +249,9 @@ fn ensure_parent(
     host.check_parents(path)?;
     match path.parent().filter(|parent| !host.is_dir(parent)) {
         None => Ok(()),
-        Some(parent) if args.flag("makedirs", false)? => host.create_dirs_with(parent, dirs.permissions(host)?),
+        Some(parent) if args.flag("makedirs", false)? => {
+            host.create_dirs_with(parent, dirs.permissions(host)?)
+        }
         Some(_) => Err(FunctionError::Failed(complaint.into())),
     }
 }

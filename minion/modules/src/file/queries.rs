@@ -5,7 +5,9 @@ use crate::host::cannot;
 use crate::paths::LastLink;
 use crate::python::Regex;
 use crate::source::{Algorithm, Checksum};
-use crate::{Access, Args, ArgumentError, FunctionError, Function, Host, Outcomes, Program, Returned};
+use crate::{
+    Access, Args, ArgumentError, Function, FunctionError, Host, Outcomes, Program, Returned,
+};
 use saltern_wire::Value;
 use serde_json::json;
 use std::fs::Metadata;
@@ -28,9 +30,7 @@ pub(crate) const QUERIES: &[Function] = &[
     }),
     Function::reads("file.dirname", dirname),
     Function::reads("file.diskusage", diskusage),
-    Function::reads("file.file_exists", |host, args| {
-        answer(host.is_file(path(host, args)?))
-    }),
+    Function::reads("file.file_exists", |host, args| answer(host.is_file(path(host, args)?))),
     Function::reads("file.find", find::find),
     Function::reads("file.get_gid", |host, args| stat(host, args, "gid")),
     Function::reads("file.get_group", |host, args| stat(host, args, "group")),
@@ -40,15 +40,17 @@ pub(crate) const QUERIES: &[Function] = &[
     Function::reads("file.get_uid", |host, args| stat(host, args, "uid")),
     Function::reads("file.get_user", |host, args| stat(host, args, "user")),
     Function::reads("file.gid_to_group", |host, args| {
-        answer(host.gid(&args.required_text("gid")?).map(|gid| host.group_name(gid)).unwrap_or_default())
+        answer(
+            host.gid(&args.required_text("gid")?)
+                .map(|gid| host.group_name(gid))
+                .unwrap_or_default(),
+        )
     }),
     Function::reads("file.grep", grep),
     Function::reads("file.group_to_gid", |host, args| {
         answer(host.gid(&args.required_text("group")?).map_or(json!(""), Value::from))
     }),
-    Function::reads("file.is_link", |host, args| {
-        answer(host.link(path(host, args)?).is_some())
-    }),
+    Function::reads("file.is_link", |host, args| answer(host.link(path(host, args)?).is_some())),
     Function::reads("file.join", |_, args| {
         answer(PathBuf::from_iter(args.rest_texts()?).to_string_lossy())
     }),
@@ -68,11 +70,13 @@ pub(crate) const QUERIES: &[Function] = &[
     Function::reads("file.readdir", readdir),
     Function::reads("file.readlink", readlink),
     Function::reads("file.search", search),
-    Function::reads("file.stats", |host, args| {
-        answer(stats(host, args)?)
-    }),
+    Function::reads("file.stats", |host, args| answer(stats(host, args)?)),
     Function::reads("file.uid_to_user", |host, args| {
-        answer(host.uid(&args.required_text("uid")?).map(|uid| host.user_name(uid)).unwrap_or_default())
+        answer(
+            host.uid(&args.required_text("uid")?)
+                .map(|uid| host.user_name(uid))
+                .unwrap_or_default(),
+        )
     }),
     Function::reads("file.user_to_uid", |host, args| {
         answer(host.uid(&args.required_text("user")?).map_or(json!(""), Value::from))
@@ -111,7 +115,10 @@ fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
     let path = path(host, args)?;
     let follows = args.flag("follow_symlinks", true)?;
     let target = if follows { host.follow(&path)? } else { paths::normalized(path.as_ref()) };
-    let found = host.symlink_metadata(&target)?.or(host.symlink_metadata(&path)?).ok_or_else(|| not_found(&path))?;
+    let found = host
+        .symlink_metadata(&target)?
+        .or(host.symlink_metadata(&path)?)
+        .ok_or_else(|| not_found(&path))?;
     let time = |seconds: i64, nanos: i64| seconds as f64 + nanos as f64 / 1e9;
     let mut stats = json!({
         "inode": found.ino(),
@@ -141,7 +148,9 @@ pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, F
     let path = path(host, args)?;
     let name = args.text(argument)?.unwrap_or_else(|| "sha256".into());
     let algorithm = Algorithm::named(&name).ok_or_else(|| {
-        ArgumentError(format!("{name:?} is no hash function: use md5, sha1, sha224, sha256, sha384 or sha512"))
+        ArgumentError(format!(
+            "{name:?} is no hash function: use md5, sha1, sha224, sha256, sha384 or sha512"
+        ))
     })?;
     (algorithm.digest)(&mut host.open_existing(&path)?).map_err(cannot("read", path))
 }
@@ -149,8 +158,9 @@ pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, F
 fn check_hash(host: &Host, args: &Args) -> Outcomes {
     let path = path(host, args)?;
     let given = args.required_text("file_hash")?;
-    let checksum = Checksum::parse(&given)
-        .ok_or_else(|| ArgumentError(format!("file_hash has to be like sha256=DIGITS, not {given:?}")))?;
+    let checksum = Checksum::parse(&given).ok_or_else(|| {
+        ArgumentError(format!("file_hash has to be like sha256=DIGITS, not {given:?}"))
+    })?;
     answer(checksum.matches(host.open_existing(&path)?).map_err(cannot("read", path))?)
 }
 
@@ -184,7 +194,11 @@ fn dirname(_: &Host, args: &Args) -> Outcomes {
 
 fn diskusage(host: &Host, args: &Args) -> Outcomes {
     let path = path(host, args)?;
-    let all = host.walk(&path, usize::MAX)?.into_iter().map(|(_, found)| found).chain(host.metadata(&path)?);
+    let all = host
+        .walk(&path, usize::MAX)?
+        .into_iter()
+        .map(|(_, found)| found)
+        .chain(host.metadata(&path)?);
     let sizes: std::collections::BTreeMap<_, _> =
         all.filter(Metadata::is_file).map(|file| ((file.dev(), file.ino()), file.len())).collect();
     answer(sizes.values().sum::<u64>())
@@ -202,9 +216,13 @@ fn readdir(host: &Host, args: &Args) -> Outcomes {
 
 fn readlink(host: &Host, args: &Args) -> Outcomes {
     let path = path(host, args)?;
-    let target = host.resolver().locate(path.as_ref(), LastLink::Keep).and_then(|place| place.read_link());
+    let target =
+        host.resolver().locate(path.as_ref(), LastLink::Keep).and_then(|place| place.read_link());
     let target = target.map_err(cannot("read the link", &path))?;
-    answer(if args.flag("canonicalize", false)? { host.resolve(&path) } else { target }.to_string_lossy())
+    answer(
+        if args.flag("canonicalize", false)? { host.resolve(&path) } else { target }
+            .to_string_lossy(),
+    )
 }
 
 fn grep(host: &Host, args: &Args) -> Outcomes {
@@ -216,10 +234,14 @@ fn grep(host: &Host, args: &Args) -> Outcomes {
         &["ignore-case", "invert-match", "count"],
     )?;
     let path = path(host, args)?;
-    let paths = Some(host.glob(&path)?).filter(|paths| !paths.is_empty()).ok_or_else(|| not_found(&path))?;
+    let paths = Some(host.glob(&path)?)
+        .filter(|paths| !paths.is_empty())
+        .ok_or_else(|| not_found(&path))?;
+    let grep = Program::new("grep")
+        .args(options)
+        .args([format!("--regexp={}", args.required_text("pattern")?), "--".into()]);
     let grep =
-        Program::new("grep").args(options).args([format!("--regexp={}", args.required_text("pattern")?), "--".into()]);
-    let grep = paths.iter().fold(grep, |grep, path| grep.path_arg("", host.followed(path), Access::Open));
+        paths.iter().fold(grep, |grep, path| grep.path_arg("", host.followed(path), Access::Open));
     let ran = host.query(&Program { output_bytes_max: host.context.output_bytes_max, ..grep })?;
     Ok(Returned { value: ran.to_value(), retcode: ran.retcode })
 }

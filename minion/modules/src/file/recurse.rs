@@ -1,9 +1,12 @@
-//! `file.recurse`: a directory of the state tree, as one `file.directory`, `file.managed` or `file.symlink` for each thing in it.
+//! `file.recurse`: a directory of the state tree, as one `file.directory`, `file.managed` or
+//! `file.symlink` for each thing in it.
 
 use super::clean::{self, Patterns};
 use super::{absolute, directory, managed, symlink};
 use crate::host::Source;
-use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, StateResult, TreeEntry};
+use crate::{
+    Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, StateResult, TreeEntry,
+};
 use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -32,7 +35,10 @@ impl Item {
             }
             Self::Directory => {
                 let unset = ["clean", "file_mode", "recurse", "force"];
-                directory::look(host, &unset.into_iter().fold(args, |args, key| args.with(key, Value::Null)))
+                directory::look(
+                    host,
+                    &unset.into_iter().fold(args, |args, key| args.with(key, Value::Null)),
+                )
             }
             Self::File { source } => managed::look(host, &of_file(args, source)),
             Self::Link { target } => {
@@ -60,7 +66,9 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let mut items = items(host, args, &dir)?;
     if !host.is_dir(&dir) {
         if host.metadata(&dir)?.is_some() {
-            return Err(FunctionError::Failed(format!("The path {name} exists and is not a directory")));
+            return Err(FunctionError::Failed(format!(
+                "The path {name} exists and is not a directory"
+            )));
         }
         items.insert(dir.clone(), Item::Directory);
     }
@@ -84,19 +92,23 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         differing.insert(path, item);
     }
     if !strays.is_empty() {
-        changes.insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
+        changes
+            .insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
     }
     if changes.is_empty() {
         return Found::as_wanted(format!("The directory {name} is in the correct state"));
     }
     let args = args.clone();
-    Found::differs(StateResult::new(format!("The directory {name} is set to be updated"), changes), move |host| {
-        let mut changes = Map::new();
-        Ok(match act(host, &args, &dir, &differing, &strays, &mut changes) {
-            Ok(()) => StateResult::new(format!("Recursively updated {name}"), changes),
-            Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
-        })
-    })
+    Found::differs(
+        StateResult::new(format!("The directory {name} is set to be updated"), changes),
+        move |host| {
+            let mut changes = Map::new();
+            Ok(match act(host, &args, &dir, &differing, &strays, &mut changes) {
+                Ok(()) => StateResult::new(format!("Recursively updated {name}"), changes),
+                Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
+            })
+        },
+    )
 }
 
 /// Looks at each item again, so that only one rendered file is in memory at a time.
@@ -116,17 +128,23 @@ fn act(
     }
     if !strays.is_empty() {
         strays.iter().try_for_each(|path| host.remove_below(dir, path))?;
-        changes.insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
+        changes
+            .insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
     }
     Ok(())
 }
 
 /// The arguments of `file.managed` for each file that `file.recurse` keeps.
-pub fn managed_files(host: &Host, args: &Args) -> Result<impl Iterator<Item = Args> + use<>, FunctionError> {
+pub fn managed_files(
+    host: &Host,
+    args: &Args,
+) -> Result<impl Iterator<Item = Args> + use<>, FunctionError> {
     let items = items(host, args, Path::new(&args.required_text("name")?))?;
     let args = args.clone();
     Ok(items.into_iter().filter_map(move |(path, item)| match item {
-        Item::File { source } => Some(of_file(args.clone().with("name", path.to_string_lossy()), &source)),
+        Item::File { source } => {
+            Some(of_file(args.clone().with("name", path.to_string_lossy()), &source))
+        }
         Item::Directory | Item::Link { .. } => None,
     }))
 }
@@ -136,7 +154,8 @@ fn of_file(args: Args, source: &str) -> Args {
     args.with("source", source).with("mode", mode)
 }
 
-/// What the first source that exists has for `dir`; with `merge`, what all have, and the earlier one wins.
+/// What the first source that exists has for `dir`; with `merge`, what all have, and the earlier
+/// one wins.
 fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
     let sources = args.texts("source")?;
     let mut items = None;
@@ -151,7 +170,12 @@ fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
             break;
         }
     }
-    items.ok_or_else(|| FunctionError::Failed(format!("Recurse failed: the tree has no directory {}", sources.join(", "))))
+    items.ok_or_else(|| {
+        FunctionError::Failed(format!(
+            "Recurse failed: the tree has no directory {}",
+            sources.join(", ")
+        ))
+    })
 }
 
 fn add(
@@ -172,7 +196,9 @@ fn add(
         let is_chosen = entry.path.matches('/').count() <= depth_max
             && (args.filled("include_pat").is_none() || included.matches(&entry.path)?)
             && !excluded.matches(&entry.path)?;
-        let is_taken = path.ancestors().any(|above| items.get(above).is_some_and(|item| *item != Item::Directory))
+        let is_taken = path
+            .ancestors()
+            .any(|above| items.get(above).is_some_and(|item| *item != Item::Directory))
             || items.range(path.clone()..).next().is_some_and(|(next, _)| next.starts_with(&path));
         if !is_chosen || is_taken {
             continue;
@@ -190,7 +216,11 @@ fn add(
 }
 
 /// The paths within `dir` that belong to the `file` states that this state requires.
-pub(super) fn required(host: &Host, args: &Args, dir: &Path) -> Result<Vec<PathBuf>, FunctionError> {
+pub(super) fn required(
+    host: &Host,
+    args: &Args,
+    dir: &Path,
+) -> Result<Vec<PathBuf>, FunctionError> {
     let mut kept = Vec::new();
     let states = args.plumbing("__required__").and_then(Value::as_array).into_iter().flatten();
     for state in states.filter_map(Value::as_object) {

@@ -10,7 +10,10 @@ const UNCHANGED: &str = "No changes needed to be made";
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let pattern = regex(args, &args.required_text("pattern")?)?;
-    let replacement = args.get("repl").map(python::text).ok_or_else(|| ArgumentError("repl is missing".into()))?;
+    let replacement = args
+        .get("repl")
+        .map(python::text)
+        .ok_or_else(|| ArgumentError("repl is missing".into()))?;
     let if_not_found = args.at_most_one(&["append_if_not_found", "prepend_if_not_found"])?;
     let Some(file) = TextFile::read(host, args, &name)? else {
         return if args.flag("ignore_if_missing", false)? {
@@ -21,13 +24,19 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     };
     let line = args.get("not_found_content").map_or_else(|| replacement.clone(), python::text);
     let new = if pattern.is_in(&file.text)? {
-        let replacement =
-            if args.flag("backslash_literal", false)? { replacement.replace('\\', r"\\") } else { replacement };
+        let replacement = if args.flag("backslash_literal", false)? {
+            replacement.replace('\\', r"\\")
+        } else {
+            replacement
+        };
         pattern.replace(&file.text, &replacement, args.integer("count")?.unwrap_or(0))?
     } else {
         match if_not_found {
             None => file.text.clone(),
-            Some(_) if regex(args, &format!("(?m)^{}\\r?$", Regex::escape(&line)))?.is_in(&file.text)? => {
+            Some(_)
+                if regex(args, &format!("(?m)^{}\\r?$", Regex::escape(&line)))?
+                    .is_in(&file.text)? =>
+            {
                 file.text.clone()
             }
             Some("append_if_not_found") => text::appended(&file.text, &(line + "\n")),
@@ -39,5 +48,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 
 /// `pattern` with the argument `flags`.
 pub(super) fn regex(args: &Args, pattern: &str) -> Result<Regex, ArgumentError> {
-    args.get("flags").map_or_else(|| Regex::multiline(pattern), |_| Regex::with_flags(pattern, args.list("flags")))
+    args.get("flags").map_or_else(
+        || Regex::multiline(pattern),
+        |_| Regex::with_flags(pattern, args.list("flags")),
+    )
 }

@@ -1,7 +1,7 @@
 //! `file.symlink`. A link that changes its target is never missing in between.
 
 use super::{Ownership, absolute, ensure_parent, ownership, paths};
-use crate::{Args, FunctionError, Found, Host, Looked, StateResult};
+use crate::{Args, Found, FunctionError, Host, Looked, StateResult};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -19,15 +19,20 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         owner.group.get_or_insert_with(|| host.group_name(link.gid()));
     }
     let owner = owner.completed(host);
-    let is_right = host.link(&name).is_some_and(|has| paths::normalized(&has) == paths::normalized(target.as_ref()));
+    let is_right = host
+        .link(&name)
+        .is_some_and(|has| paths::normalized(&has) == paths::normalized(target.as_ref()));
     if let Some(link) = link.filter(|_| is_right) {
-        let shown = [&owner.user, &owner.group].map(|name| name.as_deref().unwrap_or_default()).join(":");
+        let shown =
+            [&owner.user, &owner.group].map(|name| name.as_deref().unwrap_or_default()).join(":");
         if owner.changes(host, link).is_empty() {
             return Found::as_wanted(format!("Symlink {name} is present and owned by {shown}"));
         }
         let changes = json!({"ownership": shown});
-        let foretold =
-            StateResult::new(format!("The ownership of symlink {name} would be changed to {shown}"), changes.clone());
+        let foretold = StateResult::new(
+            format!("The ownership of symlink {name} would be changed to {shown}"),
+            changes.clone(),
+        );
         return Found::differs(foretold, move |host| {
             host.set_permissions(name.as_ref(), owner.permissions(host)?)?;
             Ok(StateResult::new(format!("Set ownership of symlink {name} to {shown}"), changes))
@@ -37,14 +42,25 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let mut backup = None;
     if found.is_some() && link.is_none() {
         backup = paths::backup_place(host, args, &name)?;
-        if backup.is_none() && (is_dir || !(args.flag("force", false)? || args.flag("atomic", false)?)) {
-            let (kind, remedy) = if is_dir { ("Directory", "backupname") } else { ("File", "force or backupname") };
-            return Err(FunctionError::Failed(format!("{kind} exists where the symlink {name} should be: set {remedy}")));
+        if backup.is_none()
+            && (is_dir || !(args.flag("force", false)? || args.flag("atomic", false)?))
+        {
+            let (kind, remedy) =
+                if is_dir { ("Directory", "backupname") } else { ("File", "force or backupname") };
+            return Err(FunctionError::Failed(format!(
+                "{kind} exists where the symlink {name} should be: set {remedy}"
+            )));
         }
     }
     let foretold = match link {
-        Some(_) => StateResult::new(format!("Link {name} target is set to be changed to {target}"), json!({"change": name})),
-        None => StateResult::new(format!("Symlink {name} to {target} is set for creation"), json!({"new": name})),
+        Some(_) => StateResult::new(
+            format!("Link {name} target is set to be changed to {target}"),
+            json!({"change": name}),
+        ),
+        None => StateResult::new(
+            format!("Symlink {name} to {target} is set for creation"),
+            json!({"new": name}),
+        ),
     };
     let args = args.clone();
     Found::differs(foretold, move |host| {
@@ -56,6 +72,9 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
         host.symlink(path, target.as_ref())?;
         host.set_permissions(path, permissions)?;
-        Ok(StateResult::new(format!("Created new symlink {name} -> {target}"), json!({"new": name})))
+        Ok(StateResult::new(
+            format!("Created new symlink {name} -> {target}"),
+            json!({"new": name}),
+        ))
     })
 }

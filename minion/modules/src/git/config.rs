@@ -1,13 +1,18 @@
-//! `git.config_set` and `git.config_unset`: the configuration of one repository, or with `global` that of a user.
+//! `git.config_set` and `git.config_unset`: the configuration of one repository, or with `global`
+//! that of a user.
 
 use super::program::{Git, word};
 use crate::file::absolute;
-use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, StateResult, python};
+use crate::{Args, ArgumentError, Found, FunctionError, Host, Looked, StateResult, python};
 use saltern_wire::Map;
 use serde_json::json;
 
 /// `git` for the repository that `argument` names, and the option that chooses the file.
-pub(super) fn scope(host: &Host, args: &Args, argument: &str) -> Result<(Git, &'static str), FunctionError> {
+pub(super) fn scope(
+    host: &Host,
+    args: &Args,
+    argument: &str,
+) -> Result<(Git, &'static str), FunctionError> {
     if args.flag("global", false)? {
         return Ok((Git::new(host, args, "/", "")?, "--global"));
     }
@@ -32,7 +37,9 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
     let (git, file) = scope(host, args, "repo")?;
     let new: Vec<String> = match (args.get("value"), args.filled("multivar")) {
         (Some(value), None) => vec![python::text(value)],
-        (None, Some(list)) if list.is_array() => args.list("multivar").iter().map(python::text).collect(),
+        (None, Some(list)) if list.is_array() => {
+            args.list("multivar").iter().map(python::text).collect()
+        }
         (None, Some(text)) => python::text(text).split(',').map(Into::into).collect(),
         _ => return Err(ArgumentError("it needs either value or multivar".into()).into()),
     };
@@ -45,12 +52,25 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("'{key}' is already set to '{shown}'"));
     }
     let changes = json!({&key: {"old": (!old.is_empty()).then_some(old), "new": new}});
-    Found::differs(StateResult::new(format!("'{key}' would be set to '{shown}'"), changes.clone()), move |host| {
-        for (at, value) in new.iter().enumerate() {
-            git.run(host, &["config", file, if at == 0 { "--replace-all" } else { "--add" }, "--", &key, value])?;
-        }
-        Ok(StateResult::new(format!("'{key}' was set to '{shown}'"), changes))
-    })
+    Found::differs(
+        StateResult::new(format!("'{key}' would be set to '{shown}'"), changes.clone()),
+        move |host| {
+            for (at, value) in new.iter().enumerate() {
+                git.run(
+                    host,
+                    &[
+                        "config",
+                        file,
+                        if at == 0 { "--replace-all" } else { "--add" },
+                        "--",
+                        &key,
+                        value,
+                    ],
+                )?;
+            }
+            Ok(StateResult::new(format!("'{key}' was set to '{shown}'"), changes))
+        },
+    )
 }
 
 pub(super) fn unset(host: &Host, args: &Args) -> Looked {
@@ -63,18 +83,26 @@ pub(super) fn unset(host: &Host, args: &Args) -> Looked {
     }
     let items = items(host, &git, &[file, "--get-regexp", "--", &keys, &values])?;
     let pairs = || items.iter().map(|item| item.split_once('\n').unwrap_or((item, "")));
-    let changes: Map =
-        pairs().map(|(key, _)| (key.into(), pairs().filter(|it| it.0 == key).map(|it| it.1).collect())).collect();
+    let changes: Map = pairs()
+        .map(|(key, _)| (key.into(), pairs().filter(|it| it.0 == key).map(|it| it.1).collect()))
+        .collect();
     if changes.is_empty() {
         return Found::as_wanted("No matching keys are set");
     }
     if items.len() > changes.len() && !args.flag("all", false)? {
-        return Err(FunctionError::Failed(format!("A key that matches {name} has several values: set all to unset them")));
+        return Err(FunctionError::Failed(format!(
+            "A key that matches {name} has several values: set all to unset them"
+        )));
     }
     Found::differs(
-        StateResult::new(format!("{} key(s) would have value(s) unset", changes.len()), changes.clone()),
+        StateResult::new(
+            format!("{} key(s) would have value(s) unset", changes.len()),
+            changes.clone(),
+        ),
         move |host| {
-            changes.keys().try_for_each(|key| git.run(host, &["config", file, "--unset-all", "--", key, &values]))?;
+            changes.keys().try_for_each(|key| {
+                git.run(host, &["config", file, "--unset-all", "--", key, &values])
+            })?;
             Ok(StateResult::new(format!("{} key(s) had value(s) unset", changes.len()), changes))
         },
     )

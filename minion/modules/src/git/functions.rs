@@ -1,14 +1,15 @@
 //! The commands of git that people run by hand.
 //!
-//! **It refuses** Salt's `git_opts`, and in `opts` all but a list for each command: `-c`, `--upload-pack`, `--template` and `--output`
-//! would turn the right to one function into the right to everything.
+//! **It refuses** Salt's `git_opts`, and in `opts` all but a list for each command: `-c`,
+//! `--upload-pack`, `--template` and `--output` would turn the right to one function into the right
+//! to everything.
 
 use super::config;
 use super::program::{Git, refs, word};
 use crate::args::check_options;
 use crate::file::absolute;
 use crate::host::without_password;
-use crate::{Access, Args, FunctionError, Function, Host, HostMut, Outcomes, Program};
+use crate::{Access, Args, Function, FunctionError, Host, HostMut, Outcomes, Program};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -26,7 +27,13 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("git.clone", clone),
     Function::writes("git.commit", |host, args| {
         let message = format!("--message={}", args.required_text("message")?);
-        run(host, args, &["commit", &message], "as all amend allow-empty author signoff", &["filename"])
+        run(
+            host,
+            args,
+            &["commit", &message],
+            "as all amend allow-empty author signoff",
+            &["filename"],
+        )
     }),
     Function::reads("git.config_get", config_get),
     Function::writes("git.config_set", |host, args| {
@@ -43,12 +50,20 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         read(host, args, &["describe", "--always", &rev(args)?]).map(text)
     }),
     Function::writes("git.fetch", |host, args| {
-        run(host, args, &["fetch"], "fpt all force prune tags depth unshallow", &["remote", "refspecs"])
+        run(
+            host,
+            args,
+            &["fetch"],
+            "fpt all force prune tags depth unshallow",
+            &["remote", "refspecs"],
+        )
     }),
     Function::writes("git.init", |host, args| {
         let git = open(host, args)?;
         let init = git.anywhere(&["init"]).args(args.flag("bare", false)?.then_some("--bare"));
-        host.run(&init.args(options(args, "q initial-branch shared")?).arg(&git.dir))?.checked().map(text)
+        host.run(&init.args(options(args, "q initial-branch shared")?).arg(&git.dir))?
+            .checked()
+            .map(text)
     }),
     Function::reads("git.is_worktree", |host, args| {
         let file = format!("{}/.git", absolute(host, args, "cwd")?);
@@ -64,22 +79,43 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         run(host, args, &["merge"], "q ff-only no-ff squash abort", &["rev"])
     }),
     Function::writes("git.pull", |host, args| {
-        run(host, args, &["pull"], "pq ff-only rebase no-rebase autostash prune tags recurse-submodules", &[])
+        run(
+            host,
+            args,
+            &["pull"],
+            "pq ff-only rebase no-rebase autostash prune tags recurse-submodules",
+            &[],
+        )
     }),
     Function::writes("git.push", |host, args| {
-        run(host, args, &["push"], "fu force force-with-lease tags set-upstream", &["remote", "ref"])
+        run(
+            host,
+            args,
+            &["push"],
+            "fu force force-with-lease tags set-upstream",
+            &["remote", "ref"],
+        )
     }),
     Function::reads("git.remotes", remotes),
     Function::writes("git.reset", |host, args| {
         run(host, args, &["reset"], "q hard soft mixed keep", &[])
     }),
     Function::reads("git.revision", |host, args| {
-        read(host, args, &["rev-parse", if args.flag("short", false)? { "--short" } else { "--verify" }, &rev(args)?])
-            .map(text)
+        read(
+            host,
+            args,
+            &[
+                "rev-parse",
+                if args.flag("short", false)? { "--short" } else { "--verify" },
+                &rev(args)?,
+            ],
+        )
+        .map(text)
     }),
     Function::reads("git.status", status),
     Function::reads("git.version", |host, _| {
-        Ok(json!(host.query(&Program::new("git").arg("--version"))?.checked()?.split(' ').nth(2)).into())
+        Ok(json!(host.query(&Program::new("git").arg("--version"))?.checked()?.split(' ').nth(2))
+            .into())
     }),
 ];
 
@@ -103,7 +139,8 @@ fn open(host: &Host, args: &Args) -> Result<Git, FunctionError> {
     Git::new(host, args, &absolute(host, args, "cwd")?, &args.text("url")?.unwrap_or_default())
 }
 
-/// The words of `opts`. `allowed` has the letters of short options as its first word, and then the names of long ones.
+/// The words of `opts`. `allowed` has the letters of short options as its first word, and then the
+/// names of long ones.
 fn options(args: &Args, allowed: &str) -> Result<Vec<String>, FunctionError> {
     let words = args.words("opts")?;
     let allowed = Vec::from_iter(allowed.split(' '));
@@ -117,50 +154,86 @@ fn read(host: &Host, args: &Args, words: &[&str]) -> Result<String, FunctionErro
 }
 
 /// Runs `command` with `force`, `opts` and the values of `arguments`, and returns all that it said.
-fn run(host: &HostMut, args: &Args, command: &[&str], allowed: &str, arguments: &[&str]) -> Outcomes {
+fn run(
+    host: &HostMut,
+    args: &Args,
+    command: &[&str],
+    allowed: &str,
+    arguments: &[&str],
+) -> Outcomes {
     let git = open(host, args)?;
-    let mut program =
-        git.command(command).args(args.flag("force", false)?.then_some("--force")).args(options(args, allowed)?);
+    let mut program = git
+        .command(command)
+        .args(args.flag("force", false)?.then_some("--force"))
+        .args(options(args, allowed)?);
     for argument in arguments {
         program = program.args(word(args, argument)?);
     }
-    host.run(&Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program })?
-        .checked()
-        .map(text)
+    host.run(&Program {
+        merges_output: true,
+        output_bytes_max: host.context.output_bytes_max,
+        ..program
+    })?
+    .checked()
+    .map(text)
 }
 
 fn clone(host: &HostMut, args: &Args) -> Outcomes {
     let git = open(host, args)?;
-    let dir = args.filled_text("name")?.map_or_else(|| git.dir.clone(), |name| format!("{}/{name}", git.dir));
-    let options = options(args, "bo bare mirror branch origin depth single-branch recursive recurse-submodules")?;
-    host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).path_arg("", dir, Access::ByName))?
-        .checked()
-        .map(done)
+    let dir = args
+        .filled_text("name")?
+        .map_or_else(|| git.dir.clone(), |name| format!("{}/{name}", git.dir));
+    let options = options(
+        args,
+        "bo bare mirror branch origin depth single-branch recursive recurse-submodules",
+    )?;
+    host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).path_arg(
+        "",
+        dir,
+        Access::ByName,
+    ))?
+    .checked()
+    .map(done)
 }
 
 fn config_get(host: &Host, args: &Args) -> Outcomes {
     let (git, file) = config::scope(host, args, "cwd")?;
-    let values = config::items(host, &git, &[file, "--get-all", "--", &args.required_text("key")?])?;
-    Ok(if args.flag("all", false)? && !values.is_empty() { json!(values) } else { json!(values.last()) }.into())
+    let values =
+        config::items(host, &git, &[file, "--get-all", "--", &args.required_text("key")?])?;
+    Ok(if args.flag("all", false)? && !values.is_empty() {
+        json!(values)
+    } else {
+        json!(values.last())
+    }
+    .into())
 }
 
 fn list(host: &Host, args: &Args, prefix: &str) -> Outcomes {
-    Ok(Value::from_iter(read(host, args, &["for-each-ref", "--format=%(refname:short)", prefix])?.lines()).into())
+    Ok(Value::from_iter(
+        read(host, args, &["for-each-ref", "--format=%(refname:short)", prefix])?.lines(),
+    )
+    .into())
 }
 
 fn ls_remote(host: &Host, args: &Args) -> Outcomes {
     let remote = word(args, "remote")?.unwrap_or_else(|| "origin".into());
     let git = open(host, &args.clone().or("cwd", "/").with("url", remote.as_str()))?;
-    let program =
-        git.command(&["ls-remote"]).args(options(args, "t heads tags refs")?).arg(remote).args(word(args, "ref")?);
+    let program = git
+        .command(&["ls-remote"])
+        .args(options(args, "t heads tags refs")?)
+        .arg(remote)
+        .args(word(args, "ref")?);
     Ok(json!(refs(&host.query(&program)?.checked()?)).into())
 }
 
 fn remotes(host: &Host, args: &Args) -> Outcomes {
     let mut remotes = json!({});
-    for (name, rest) in read(host, args, &["remote", "--verbose"])?.lines().filter_map(|line| line.split_once('\t')) {
+    for (name, rest) in
+        read(host, args, &["remote", "--verbose"])?.lines().filter_map(|line| line.split_once('\t'))
+    {
         let (url, direction) = rest.rsplit_once(" (").unwrap_or((rest, "fetch"));
-        remotes[name][direction.split(')').next().unwrap_or(direction)] = without_password(url).into();
+        remotes[name][direction.split(')').next().unwrap_or(direction)] =
+            without_password(url).into();
     }
     Ok(remotes.into())
 }

@@ -14,8 +14,8 @@ pub(super) const STATES: &[State] = &[
         name: "git.cloned",
         doc: "Clones a repository once, and keeps it on a branch without fetching.",
         parameters: parameters!(
-            "name, target, branch=None, user=None, password=None, identity=None, https_user=None, https_pass=None, \
-             output_encoding=None"
+            "name, target, branch=None, user=None, password=None, identity=None, https_user=None, \
+             https_pass=None, output_encoding=None"
         ),
         look: latest::cloned,
         watch: None,
@@ -24,7 +24,8 @@ pub(super) const STATES: &[State] = &[
         name: "git.config_set",
         doc: "Sets a key in the configuration of a repository or a user.",
         parameters: parameters!(
-            "name, value=None, multivar=None, repo=None, user=None, password=None, output_encoding=None, global=False"
+            "name, value=None, multivar=None, repo=None, user=None, password=None, \
+             output_encoding=None, global=False"
         ),
         look: config::set,
         watch: None,
@@ -33,7 +34,8 @@ pub(super) const STATES: &[State] = &[
         name: "git.config_unset",
         doc: "Removes the keys that match from the configuration of a repository or a user.",
         parameters: parameters!(
-            "name, value_regex=None, repo=None, user=None, password=None, output_encoding=None, global=False, all=False"
+            "name, value_regex=None, repo=None, user=None, password=None, output_encoding=None, \
+             global=False, all=False"
         ),
         look: config::unset,
         watch: None,
@@ -42,10 +44,12 @@ pub(super) const STATES: &[State] = &[
         name: "git.latest",
         doc: "Clones a repository and keeps it at a branch, tag or commit of its remote.",
         parameters: parameters!(
-            "name, target, rev='HEAD', branch=None, user=None, password=None, update_head=True, force_checkout=False, \
-             force_clone=False, force_fetch=False, force_reset=False, submodules=False, bare=False, mirror=False, \
-             remote='origin', fetch_tags=True, sync_tags=True, depth=None, identity=None, https_user=None, https_pass=None, \
-             refspec_branch='*', refspec_tag='*', output_encoding=None, force=None, always_fetch=None"
+            "name, target, rev='HEAD', branch=None, user=None, password=None, update_head=True, \
+             force_checkout=False, force_clone=False, force_fetch=False, force_reset=False, \
+             submodules=False, bare=False, mirror=False, remote='origin', fetch_tags=True, \
+             sync_tags=True, depth=None, identity=None, https_user=None, https_pass=None, \
+             refspec_branch='*', refspec_tag='*', output_encoding=None, force=None, \
+             always_fetch=None"
         ),
         look: latest::latest,
         watch: None,

@@ -1,7 +1,7 @@
 //! The program `git`, as one user and with one set of credentials.
 //!
-//! **Invariants.** It never asks for anything. A password stands in its environment only, is offered to the one server that it is
-//! meant for, and is not written into the repository.
+//! **Invariants.** It never asks for anything. A password stands in its environment only, is
+//! offered to the one server that it is meant for, and is not written into the repository.
 
 use crate::file::absolute;
 use crate::host::{Permissions, cannot};
@@ -9,7 +9,8 @@ use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use std::collections::BTreeMap;
 use tempfile::{NamedTempFile, TempPath};
 
-const CREDENTIAL_HELPER: &str = r#"!f() { printf 'username=%s\npassword=%s\n' "$HTTPS_USER" "$HTTPS_PASS"; }; f"#;
+const CREDENTIAL_HELPER: &str =
+    r#"!f() { printf 'username=%s\npassword=%s\n' "$HTTPS_USER" "$HTTPS_PASS"; }; f"#;
 
 /// Object ids by the name of their ref.
 pub(super) type Refs = BTreeMap<String, String>;
@@ -25,16 +26,27 @@ pub(super) struct Git {
 
 impl Git {
     /// Reads `user`, `identity`, and `https_user` and `https_pass` for the server of `url`.
-    pub(super) fn new(host: &Host, args: &Args, dir: &str, url: &str) -> Result<Self, FunctionError> {
-        let program = Program::new("git").args(["-c", "core.fsmonitor=false"]).runas(args.filled_text("user")?);
-        let mut program =
-            program.env("GIT_TERMINAL_PROMPT", "0").env("GIT_OPTIONAL_LOCKS", "0").env("GIT_EDITOR", "true");
+    pub(super) fn new(
+        host: &Host,
+        args: &Args,
+        dir: &str,
+        url: &str,
+    ) -> Result<Self, FunctionError> {
+        let program = Program::new("git")
+            .args(["-c", "core.fsmonitor=false"])
+            .runas(args.filled_text("user")?);
+        let mut program = program
+            .env("GIT_TERMINAL_PROMPT", "0")
+            .env("GIT_OPTIONAL_LOCKS", "0")
+            .env("GIT_EDITOR", "true");
         if let Some(user) = args.filled_text("https_user")? {
             let server = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
-            let server =
-                server.ok_or_else(|| ArgumentError("https_user needs a URL that begins with https://".into()))?;
+            let server = server.ok_or_else(|| {
+                ArgumentError("https_user needs a URL that begins with https://".into())
+            })?;
             let helper = format!("credential.https://{server}.helper={CREDENTIAL_HELPER}");
-            program = program.args(["-c", "credential.helper=", "-c", &helper]).env("HTTPS_USER", user);
+            program =
+                program.args(["-c", "credential.helper=", "-c", &helper]).env("HTTPS_USER", user);
             program = program.env("HTTPS_PASS", args.text("https_pass")?.unwrap_or_default());
         }
         let mut keys = Vec::new();
@@ -48,13 +60,18 @@ impl Git {
             };
             program = program.uses([&path], Access::ByName);
             ssh += &format!(" -i \"$IDENTITY_{number}\"");
-            program = program.env(format!("IDENTITY_{number}"), path.to_string_lossy()).env("GIT_SSH_COMMAND", &ssh);
+            program = program
+                .env(format!("IDENTITY_{number}"), path.to_string_lossy())
+                .env("GIT_SSH_COMMAND", &ssh);
         }
 
-        // git turns its paths into absolute ones and opens them by name, so pinning them would not help.
+        // git turns its paths into absolute ones and opens them by name, so pinning them would not
+        // help.
         let dir = host.followed(dir.as_ref());
-        let local_remote = Some(url.trim_start_matches("file://")).filter(|path| path.starts_with('/'));
-        program = program.uses([dir.join(".git")], Access::ByName).uses(local_remote, Access::ByName);
+        let local_remote =
+            Some(url.trim_start_matches("file://")).filter(|path| path.starts_with('/'));
+        program =
+            program.uses([dir.join(".git")], Access::ByName).uses(local_remote, Access::ByName);
         Ok(Self { program, dir: dir.display().to_string(), _keys: keys })
     }
 
@@ -95,21 +112,26 @@ impl Git {
 
     /// The branch that is checked out; none if HEAD is detached.
     pub(super) fn branch(&self, host: &Host) -> Result<Option<String>, FunctionError> {
-        Ok(Some(self.read(host, &["branch", "--show-current"])?).filter(|branch| !branch.is_empty()))
+        Ok(Some(self.read(host, &["branch", "--show-current"])?)
+            .filter(|branch| !branch.is_empty()))
     }
 }
 
 /// Reads the output of `ls-remote` or `show-ref`.
 pub(super) fn refs(output: &str) -> Refs {
-    output.lines().filter_map(|line| line.split_once(['\t', ' '])).map(|(id, name)| (name.into(), id.into())).collect()
+    output
+        .lines()
+        .filter_map(|line| line.split_once(['\t', ' ']))
+        .map(|(id, name)| (name.into(), id.into()))
+        .collect()
 }
 
 /// An argument that git must not take for an option.
 pub(super) fn word(args: &Args, argument: &str) -> Result<Option<String>, ArgumentError> {
     match args.filled_text(argument)? {
-        Some(word) if word.starts_with('-') => {
-            Err(ArgumentError(format!("{argument} {word:?} would be an option of git: leave out the dash")))
-        }
+        Some(word) if word.starts_with('-') => Err(ArgumentError(format!(
+            "{argument} {word:?} would be an option of git: leave out the dash"
+        ))),
         word => Ok(word),
     }
 }

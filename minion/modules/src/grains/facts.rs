@@ -4,8 +4,9 @@
 //!   host facts ← `grains:` of the configuration ← grains.setval             the later one wins
 //! ```
 //!
-//! What changes by itself all the time (uptime, load, free memory) is not a grain: every difference is reported to the
-//! truth. Facts are read when the agent starts and on `saltutil.refresh_grains`, not at rest.
+//! What changes by itself all the time (uptime, load, free memory) is not a grain: every difference
+//! is reported to the truth. Facts are read when the agent starts and on `saltutil.refresh_grains`,
+//! not at rest.
 
 use super::formulas;
 use crate::dir::Directory;
@@ -32,7 +33,8 @@ pub fn merged(id: &MinionId, host: &Map, configured: &Map, set: &Map) -> Map {
 
 /// BLAKE3 of the grains as they are reported.
 pub fn digest(grains: &Map) -> [u8; 32] {
-    // `to_value` of a mapping with text keys has no way to fail, and its text is the same for the same mapping.
+    // `to_value` of a mapping with text keys has no way to fail, and its text is the same for the
+    // same mapping.
     *blake3::hash(Value::Object(grains.clone()).to_string().as_bytes()).as_bytes()
 }
 
@@ -103,7 +105,8 @@ fn os_name(id: &str, name: &str) -> String {
 
 /// Salt's families.
 fn os_family(id: &str, like: &str, os: &str) -> String {
-    let is = |names: &[&str]| names.contains(&id) || like.split(' ').any(|other| names.contains(&other));
+    let is =
+        |names: &[&str]| names.contains(&id) || like.split(' ').any(|other| names.contains(&other));
     if is(&["debian", "ubuntu"]) {
         "Debian".into()
     } else if is(&["rhel", "fedora", "centos", "amzn"]) {
@@ -207,10 +210,14 @@ fn fqdn(host: &str) -> String {
         return host.to_owned();
     }
     let hosts = text_of("/etc/hosts");
-    let full = hosts.lines().map(|line| line.split('#').next().unwrap_or_default()).find_map(|line| {
-        let names: Vec<&str> = line.split_whitespace().skip(1).collect();
-        names.contains(&host).then(|| names.iter().find(|name| name.contains('.')).copied()).flatten()
-    });
+    let full =
+        hosts.lines().map(|line| line.split('#').next().unwrap_or_default()).find_map(|line| {
+            let names: Vec<&str> = line.split_whitespace().skip(1).collect();
+            names
+                .contains(&host)
+                .then(|| names.iter().find(|name| name.contains('.')).copied())
+                .flatten()
+        });
     full.unwrap_or(host).to_owned()
 }
 
@@ -267,7 +274,10 @@ mod tests {
         let id = MinionId::new("web-1").expect("an id");
         let host = map(json!({"os": "Debian", "role": "x"}));
         let all = merged(&id, &host, &map(json!({"role": "web"})), &map(json!({"role": "db"})));
-        assert_eq!((&all["os"], &all["role"], &all["id"]), (&json!("Debian"), &json!("db"), &json!("web-1")));
+        assert_eq!(
+            (&all["os"], &all["role"], &all["id"]),
+            (&json!("Debian"), &json!("db"), &json!("web-1"))
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Further facts that state trees branch on, under Salt's names. All come from files: no program runs and no name is resolved.
+//! Further facts that state trees branch on, under Salt's names. All come from files: no program
+//! runs and no name is resolved.
 
 use super::facts::text_of;
 use saltern_wire::{Map, Value};
@@ -28,11 +29,15 @@ pub(super) fn add(facts: &mut Map) {
     let fqdn = facts["fqdn"].clone();
     let hosts = text_of("/etc/hosts");
     let own = hosts.lines().filter(|line| line.split_whitespace().any(|name| fqdn == name));
-    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
-        own.filter_map(|line| line.split_whitespace().next()?.parse().ok()).partition(IpAddr::is_ipv4);
+    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = own
+        .filter_map(|line| line.split_whitespace().next()?.parse().ok())
+        .partition(IpAddr::is_ipv4);
     let groups = text_of("/etc/group");
     let gid = facts["gid"].to_string();
-    let group = groups.lines().find(|row| row.split(':').nth(2) == Some(&gid)).and_then(|row| row.split(':').next());
+    let group = groups
+        .lines()
+        .find(|row| row.split(':').nth(2) == Some(&gid))
+        .and_then(|row| row.split(':').next());
     let more = [
         ("dns", resolver(&text_of("/etc/resolv.conf"))),
         ("fqdn_ip4", json!(v4)),
@@ -87,7 +92,8 @@ fn resolver(configuration: &str) -> Value {
             .flat_map(str::split_whitespace)
             .collect()
     };
-    let (v6, v4): (Vec<&str>, Vec<&str>) = values("nameserver").into_iter().partition(|address| address.contains(':'));
+    let (v6, v4): (Vec<&str>, Vec<&str>) =
+        values("nameserver").into_iter().partition(|address| address.contains(':'));
     json!({
         "nameservers": values("nameserver"), "ip4_nameservers": v4, "ip6_nameservers": v6, "sortlist": values("sortlist"),
         "domain": values("domain").pop().unwrap_or_default(), "search": values("search"), "options": values("options"),
@@ -95,10 +101,14 @@ fn resolver(configuration: &str) -> Value {
 }
 
 fn virtualization() -> &'static str {
-    if ["/run/systemd/container", "/run/.containerenv", "/.dockerenv"].iter().any(|mark| Path::new(mark).exists()) {
+    if ["/run/systemd/container", "/run/.containerenv", "/.dockerenv"]
+        .iter()
+        .any(|mark| Path::new(mark).exists())
+    {
         return "container";
     }
-    let firmware = text_of("/sys/class/dmi/id/sys_vendor") + &text_of("/sys/class/dmi/id/product_name");
+    let firmware =
+        text_of("/sys/class/dmi/id/sys_vendor") + &text_of("/sys/class/dmi/id/product_name");
     match HYPERVISORS.iter().find(|(word, _)| firmware.contains(word)) {
         Some((_, name)) => name,
         None if text_of("/proc/cpuinfo").contains(" hypervisor") => "virtual",

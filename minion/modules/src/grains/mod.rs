@@ -34,14 +34,16 @@ fn lookup<'a>(grains: &'a Map, key: &str, delimiter: &str) -> Option<&'a Value> 
 
 fn get(context: &Context, args: &Args) -> Outcomes {
     let key = args.required_text("key")?;
-    let delimiter = args.text("delimiter")?.filter(|text| !text.is_empty()).unwrap_or_else(|| ":".into());
+    let delimiter =
+        args.text("delimiter")?.filter(|text| !text.is_empty()).unwrap_or_else(|| ":".into());
     let default = || args.get("default").cloned().unwrap_or_else(|| Value::String(String::new()));
     Ok(lookup(&context.grains, &key, &delimiter).cloned().unwrap_or_else(default).into())
 }
 
 fn item(context: &Context, args: &Args) -> Outcomes {
-    let found =
-        |key: &String| lookup(&context.grains, key, ":").cloned().unwrap_or_else(|| Value::String(String::new()));
+    let found = |key: &String| {
+        lookup(&context.grains, key, ":").cloned().unwrap_or_else(|| Value::String(String::new()))
+    };
     let all: Map = args.rest_texts()?.into_iter().map(|key| (key.clone(), found(&key))).collect();
     Ok(Value::Object(all).into())
 }
@@ -57,10 +59,15 @@ mod tests {
 
     #[test]
     fn colons_lead_into_nested_grains() {
-        let grains = json!({"a": {"b": [1, {"c": 2}]}, "x:y": 3}).as_object().expect("a mapping").clone();
-        for (key, expect) in
-            [("a:b:1:c", Some(json!(2))), ("x:y", Some(json!(3))), ("a:z", None), ("q", None), ("a:b:9", None)]
-        {
+        let grains =
+            json!({"a": {"b": [1, {"c": 2}]}, "x:y": 3}).as_object().expect("a mapping").clone();
+        for (key, expect) in [
+            ("a:b:1:c", Some(json!(2))),
+            ("x:y", Some(json!(3))),
+            ("a:z", None),
+            ("q", None),
+            ("a:b:9", None),
+        ] {
             assert_eq!(lookup(&grains, key, ":").cloned(), expect, "{key}");
         }
     }

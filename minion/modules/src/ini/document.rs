@@ -1,4 +1,5 @@
-//! An INI file, read and written as Salt does: comments and order stay, the space around separators and sections is made even.
+//! An INI file, read and written as Salt does: comments and order stay, the space around separators
+//! and sections is made even.
 
 use saltern_wire::{Map, Value};
 
@@ -32,12 +33,14 @@ impl Document {
             let bare = line.trim();
             let depth = line.len() - line.trim_start().len();
             if let Some((name, comment)) = header(bare) {
-                let next = Section { name: name.into(), comment: comment.into(), lines: Vec::new() };
+                let next =
+                    Section { name: name.into(), comment: comment.into(), lines: Vec::new() };
                 sections.push(std::mem::replace(&mut section, next));
                 indent = 0;
             } else if is_remark(bare) {
                 section.lines.push(Line { key: None, text: line.into() });
-            } else if let Some(continued) = section.lines.last_mut().filter(|last| last.key.is_some() && depth > indent)
+            } else if let Some(continued) =
+                section.lines.last_mut().filter(|last| last.key.is_some() && depth > indent)
             {
                 continued.text.extend(["\n", line]);
             } else if let Some((key, value)) = option(line, separator) {
@@ -59,25 +62,37 @@ impl Document {
     /// The options of a section. Of one that stands twice the later value counts.
     pub(super) fn options(&self, section: &str) -> Map {
         let lines = self.sections.iter().filter(|it| it.name == section).flat_map(|it| &it.lines);
-        lines.filter_map(|line| Some((line.key.clone()?, Value::from(line.text.as_str())))).collect()
+        lines
+            .filter_map(|line| Some((line.key.clone()?, Value::from(line.text.as_str()))))
+            .collect()
     }
 
     /// Adds a section, and says whether it is new.
     pub(super) fn add(&mut self, section: &str) -> bool {
         let is_new = self.sections.iter().all(|it| it.name != section);
-        self.sections.extend(is_new.then(|| Section { name: section.into(), ..Section::default() }));
+        self.sections
+            .extend(is_new.then(|| Section { name: section.into(), ..Section::default() }));
         is_new
     }
 
-    /// Sets an option of an existing section, once: where it first stands, or where it stands as a comment, or at the end.
+    /// Sets an option of an existing section, once: where it first stands, or where it stands as a
+    /// comment, or at the end.
     pub(super) fn set(&mut self, section: &str, key: &str, value: &str) {
-        let Some(Section { lines, .. }) = self.sections.iter_mut().rfind(|it| it.name == section) else { return };
+        let Some(Section { lines, .. }) = self.sections.iter_mut().rfind(|it| it.name == section)
+        else {
+            return;
+        };
         let is_commented = |line: &Line| {
             line.key.is_none()
-                && option(line.text.trim_start_matches('#'), &self.separator).is_some_and(|it| it.0 == key)
+                && option(line.text.trim_start_matches('#'), &self.separator)
+                    .is_some_and(|it| it.0 == key)
         };
         let is_it = |line: &Line| line.key.as_deref() == Some(key);
-        let at = lines.iter().position(is_it).or_else(|| lines.iter().position(is_commented)).unwrap_or(lines.len());
+        let at = lines
+            .iter()
+            .position(is_it)
+            .or_else(|| lines.iter().position(is_commented))
+            .unwrap_or(lines.len());
         let behind = lines.split_off(at).into_iter().skip(1).filter(|line| !is_it(line));
         lines.push(Line { key: Some(key.into()), text: value.into() });
         lines.extend(behind);
@@ -94,7 +109,13 @@ impl Document {
         let mut text = String::new();
         for section in &self.sections {
             if !section.name.is_empty() {
-                text.extend([if text.is_empty() { "[" } else { "\n[" }, &section.name, "]", &section.comment, "\n"]);
+                text.extend([
+                    if text.is_empty() { "[" } else { "\n[" },
+                    &section.name,
+                    "]",
+                    &section.comment,
+                    "\n",
+                ]);
             }
             for line in &section.lines {
                 text.extend(line.key.iter().flat_map(|key| [key, space, &self.separator, space]));
@@ -105,8 +126,8 @@ impl Document {
     }
 }
 
-/// A value as it is read back: further lines are indented, so that none passes for an option. Empty lines and comments
-/// cannot be part of it.
+/// A value as it is read back: further lines are indented, so that none passes for an option. Empty
+/// lines and comments cannot be part of it.
 pub(super) fn as_written(value: &str) -> String {
     let mut lines = value.lines();
     let mut written = lines.next().unwrap_or_default().trim_start().to_owned();

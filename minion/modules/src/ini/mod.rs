@@ -1,9 +1,10 @@
-//! `ini.*`: single options and sections of INI files. A file that is as wanted is not written, so it keeps its layout.
+//! `ini.*`: single options and sections of INI files. A file that is as wanted is not written, so
+//! it keeps its layout.
 
 mod document;
 
 use crate::file::{TextFile, absolute};
-use crate::{Args, FunctionError, Found, Host, Looked, StateResult, State, parameters, python};
+use crate::{Args, Found, FunctionError, Host, Looked, State, StateResult, parameters, python};
 use document::Document;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -21,7 +22,9 @@ pub(super) const STATES: &[State] = &[
     State {
         name: "ini.options_present",
         doc: "Sets options in an INI file; with strict=True it removes all others.",
-        parameters: parameters!("name, sections=None, separator='=', strict=False, encoding=None, no_spaces=False"),
+        parameters: parameters!(
+            "name, sections=None, separator='=', strict=False, encoding=None, no_spaces=False"
+        ),
         look: |host, args| look(host, args, options_present),
         watch: None,
     },
@@ -40,9 +43,14 @@ pub(super) const STATES: &[State] = &[
 ];
 
 /// `edit` changes the document in memory and returns what it changed.
-fn look(host: &Host, args: &Args, edit: fn(&mut Document, &Args) -> Result<Map, FunctionError>) -> Looked {
+fn look(
+    host: &Host,
+    args: &Args,
+    edit: fn(&mut Document, &Args) -> Result<Map, FunctionError>,
+) -> Looked {
     let file = TextFile::read_or_empty(host, args, &absolute(host, args, "name")?)?;
-    let mut document = Document::parse(&file.text, args.filled_text("separator")?.as_deref().unwrap_or("="));
+    let mut document =
+        Document::parse(&file.text, args.filled_text("separator")?.as_deref().unwrap_or("="));
     let changes = edit(&mut document, args)?;
     if changes.is_empty() {
         return Found::as_wanted("No anomaly detected");
@@ -55,13 +63,18 @@ fn look(host: &Host, args: &Args, edit: fn(&mut Document, &Args) -> Result<Map, 
 }
 
 fn options_present(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
-    let (sections, top): (Map, Map) = args.mapping("sections")?.into_iter().partition(|(_, value)| value.is_object());
+    let (sections, top): (Map, Map) =
+        args.mapping("sections")?.into_iter().partition(|(_, value)| value.is_object());
     let is_strict = args.flag("strict", false)? && args.filled("sections").is_some();
     let mut changes = set_options(document, "", &top, is_strict)?;
-    for (name, before) in remove_sections(document, |name| is_strict && !sections.contains_key(name)) {
+    for (name, before) in
+        remove_sections(document, |name| is_strict && !sections.contains_key(name))
+    {
         changes.insert(name, json!({"before": before, "after": null}));
     }
-    for (name, options) in sections.iter().filter_map(|(name, options)| Some((name, options.as_object()?))) {
+    for (name, options) in
+        sections.iter().filter_map(|(name, options)| Some((name, options.as_object()?)))
+    {
         let is_new = document.add(name);
         let changed = set_options(document, name, options, is_strict)?;
         if is_new {
@@ -73,7 +86,12 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Function
     Ok(changes)
 }
 
-fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: bool) -> Result<Map, FunctionError> {
+fn set_options(
+    document: &mut Document,
+    section: &str,
+    wanted: &Map,
+    is_strict: bool,
+) -> Result<Map, FunctionError> {
     let old = document.options(section);
     let mut changes = Map::new();
     for (key, before) in old.iter().filter(|(key, _)| is_strict && !wanted.contains_key(*key)) {
@@ -107,9 +125,9 @@ fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionE
     for (name, keys) in args.mapping("sections")? {
         let listed = keys.as_array().map(|keys| keys.iter().map(python::text).collect());
         match listed.or_else(|| Some(keys.as_object()?.keys().cloned().collect())) {
-            Some(keys) => {
-                changes.extend(Some(remove(&name, keys)).filter(|it| !it.is_empty()).map(|it| (name, it.into())))
-            }
+            Some(keys) => changes.extend(
+                Some(remove(&name, keys)).filter(|it| !it.is_empty()).map(|it| (name, it.into())),
+            ),
             None => changes.extend(remove("", vec![name])),
         }
     }
@@ -128,7 +146,11 @@ fn sections_absent(document: &mut Document, args: &Args) -> Result<Map, Function
 
 /// Returns the options of each section that went.
 fn remove_sections(document: &mut Document, goes: impl Fn(&String) -> bool) -> Map {
-    let names = document.sections.iter().map(|section| &section.name).filter(|name| !name.is_empty() && goes(name));
+    let names = document
+        .sections
+        .iter()
+        .map(|section| &section.name)
+        .filter(|name| !name.is_empty() && goes(name));
     let removed: Map = names.map(|name| (name.clone(), document.options(name).into())).collect();
     document.sections.retain(|section| !removed.contains_key(&section.name));
     removed

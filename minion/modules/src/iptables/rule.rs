@@ -1,6 +1,7 @@
 //! The arguments of a state as the words of a rule.
 //!
-//! **Invariant.** Matches are loaded in the order in which Salt loads them: to `iptables --check`, another order is another rule.
+//! **Invariant.** Matches are loaded in the order in which Salt loads them: to `iptables --check`,
+//! another order is another rule.
 
 use crate::{Args, ArgumentError, python};
 use saltern_wire::{Map, Value};
@@ -16,7 +17,9 @@ struct Rule {
 
 pub(super) fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
     let mut rule = Rule { left: args.keywords().clone(), words: Vec::new() };
-    rule.left.retain(|name, _| !PLACE.contains(&name.as_str()) && name != "match" && name != "match-set");
+    rule.left.retain(|name, _| {
+        !PLACE.contains(&name.as_str()) && name != "match" && name != "match-set"
+    });
     let matches = args.items("match")?;
     rule.take("if", None, "-i")?;
     rule.take("of", None, "-o")?;
@@ -51,7 +54,12 @@ pub(super) fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
 }
 
 impl Rule {
-    fn take(&mut self, name: &str, module: Option<&str>, option: &str) -> Result<(), ArgumentError> {
+    fn take(
+        &mut self,
+        name: &str,
+        module: Option<&str>,
+        option: &str,
+    ) -> Result<(), ArgumentError> {
         let Some(value) = self.left.shift_remove(name) else { return Ok(()) };
         module.inspect(|module| self.load(module));
         self.add(option, &value)
@@ -70,10 +78,14 @@ impl Rule {
             return Ok(());
         }
         let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        let items: Vec<String> =
-            items.iter().filter(|item| !item.is_null() && **item != true).map(python::text).collect();
-        let plain =
-            items.iter().map(|item| item.strip_prefix('!').or(item.strip_prefix("not ")).map_or(&**item, str::trim));
+        let items: Vec<String> = items
+            .iter()
+            .filter(|item| !item.is_null() && **item != true)
+            .map(python::text)
+            .collect();
+        let plain = items.iter().map(|item| {
+            item.strip_prefix('!').or(item.strip_prefix("not ")).map_or(&**item, str::trim)
+        });
         let plain: Vec<&str> = plain.collect();
         self.words.extend((plain != items).then(|| "!".into()));
         self.words.push(option.into());

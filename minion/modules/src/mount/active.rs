@@ -1,4 +1,5 @@
-//! What is mounted at a path, and whether that is what an entry asks for. The kernel words devices and options in its own way.
+//! What is mounted at a path, and whether that is what an entry asks for. The kernel words devices
+//! and options in its own way.
 
 use super::fstab::Entry;
 use crate::host::cannot;
@@ -8,9 +9,10 @@ use saltern_wire::Value;
 use std::os::unix::fs::MetadataExt;
 
 /// Options for mount(8) and its helpers, which the kernel does not show.
-const INVISIBLE: &str = "_netdev actimeo auto backup-volfile-servers bg bind comment credentials defaults delay_connect \
-                         direct-io-mode fg group intr loop noauto nobootwait nofail nointr nonempty nouser owner password port \
-                         rbind reconnect retry secret secretfile soft transform_symlinks user users";
+const INVISIBLE: &str = "_netdev actimeo auto backup-volfile-servers bg bind comment credentials \
+                         defaults delay_connect direct-io-mode fg group intr loop noauto \
+                         nobootwait nofail nointr nonempty nouser owner password port rbind \
+                         reconnect retry secret secretfile soft transform_symlinks user users";
 
 /// Options that are shown by the absence of another.
 const OPPOSITES: [(&str, &str); 6] = [
@@ -31,8 +33,10 @@ pub(super) struct Active(Value);
 impl Active {
     /// The topmost mount at `name`.
     pub(super) fn at(host: &Host, name: &str) -> Result<Option<Self>, FunctionError> {
-        let findmnt =
-            host.tool("findmnt --json --list --nofsroot --output SOURCE,OPTIONS,UUID,LABEL,PARTUUID,PARTLABEL");
+        let findmnt = host.tool(
+            "findmnt --json --list --nofsroot --output \
+             SOURCE,OPTIONS,UUID,LABEL,PARTUUID,PARTLABEL",
+        );
         let ran = host.query(&findmnt.arg("--mountpoint").path_arg("", name, Access::ByName))?;
         if ran.retcode == 1 && ran.stderr.is_empty() {
             return Ok(None);
@@ -46,7 +50,13 @@ impl Active {
     }
 
     /// Whether it is `device`, or has a name that `device_name_regex` accepts.
-    pub(super) fn is_of(&self, host: &Host, args: &Args, device: &str, name: &str) -> Result<bool, FunctionError> {
+    pub(super) fn is_of(
+        &self,
+        host: &Host,
+        args: &Args,
+        device: &str,
+        name: &str,
+    ) -> Result<bool, FunctionError> {
         let source = self.source();
         for pattern in args.texts("device_name_regex")? {
             if Regex::new(&pattern)?.begins(source)? {
@@ -54,7 +64,9 @@ impl Active {
             }
         }
         if let Some((tag, wanted)) = tag(device) {
-            return Ok(self.0[tag].as_str().is_some_and(|found| found.eq_ignore_ascii_case(wanted)));
+            return Ok(self.0[tag]
+                .as_str()
+                .is_some_and(|found| found.eq_ignore_ascii_case(wanted)));
         }
         if !is_path(device) {
             // FUSE has its program in front: `sshfs#host:/`.
@@ -64,11 +76,14 @@ impl Active {
         let path = host.resolve(device);
         let block = source.trim_start_matches("/dev/");
         let image = host.read_text(format!("/sys/block/{block}/loop/backing_file"))?;
-        if path == host.resolve(source) || image.is_some_and(|image| path == host.resolve(image.trim_end())) {
+        if path == host.resolve(source)
+            || image.is_some_and(|image| path == host.resolve(image.trim_end()))
+        {
             return Ok(true);
         }
         let both = host.metadata(device)?.zip(host.metadata(name)?);
-        Ok(both.is_some_and(|(bound, point)| (bound.dev(), bound.ino()) == (point.dev(), point.ino())))
+        Ok(both
+            .is_some_and(|(bound, point)| (bound.dev(), bound.ino()) == (point.dev(), point.ino())))
     }
 
     /// The options that have to come, and those of the `former` entry that have to go.
@@ -84,11 +99,18 @@ impl Active {
             invisible.extend(args.items(more)?);
         }
         let by_fstype = args.mapping("extra_mount_ignore_fs_keys")?;
-        invisible
-            .extend(by_fstype.get(&entry.fstype).and_then(Value::as_array).into_iter().flatten().map(python::text));
+        invisible.extend(
+            by_fstype
+                .get(&entry.fstype)
+                .and_then(Value::as_array)
+                .into_iter()
+                .flatten()
+                .map(python::text),
+        );
         invisible.extend((entry.fstype == "ramfs").then(|| "size".into()));
         let is_visible = |option: &&String| {
-            !option.to_lowercase().starts_with("x-") && !invisible.iter().any(|it| it == *option || it == key(option))
+            !option.to_lowercase().starts_with("x-")
+                && !invisible.iter().any(|it| it == *option || it == key(option))
         };
         let translations = args.mapping("extra_mount_translate_options")?;
         let is_in_force = |option: &String| match translations.get(option) {
@@ -98,13 +120,15 @@ impl Active {
             None => self.has(host, option),
         };
         let coming = entry.options.iter().filter(|option| !is_in_force(option));
-        let going =
-            former.iter().filter(|old| is_in_force(old) && !entry.options.iter().any(|new| key(new) == key(old)));
+        let going = former.iter().filter(|old| {
+            is_in_force(old) && !entry.options.iter().any(|new| key(new) == key(old))
+        });
         Ok(coming.chain(going).filter(is_visible).cloned().collect())
     }
 
     fn has(&self, host: &Host, option: &str) -> bool {
-        let shown: Vec<String> = python::text(&self.0["options"]).split(',').map(|shown| plain(host, shown)).collect();
+        let shown: Vec<String> =
+            python::text(&self.0["options"]).split(',').map(|shown| plain(host, shown)).collect();
         let lacks = |name: &str| !shown.iter().any(|shown| key(shown) == name);
         let option = plain(host, option);
         shown.contains(&option)
@@ -116,8 +140,9 @@ impl Active {
 /// Of `UUID=…` and its kin, the column of findmnt and the value.
 pub(super) fn tag(device: &str) -> Option<(&'static str, &str)> {
     let (tag, value) = device.split_once('=')?;
-    let column =
-        ["uuid", "label", "partuuid", "partlabel"].into_iter().find(|column| column.eq_ignore_ascii_case(tag))?;
+    let column = ["uuid", "label", "partuuid", "partlabel"]
+        .into_iter()
+        .find(|column| column.eq_ignore_ascii_case(tag))?;
     Some((column, value.trim_matches('"')))
 }
 

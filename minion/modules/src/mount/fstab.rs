@@ -6,8 +6,10 @@ use crate::{Args, ArgumentError};
 /// The fields, by the names that `match_on` has for them.
 const FIELDS: [&str; 6] = ["device", "name", "fstype", "opts", "dump", "pass_num"];
 
-/// File systems of which one device is mounted in several places: an entry is known by its mount point.
-const SHARED: &str = "btrfs ceph cgroup debugfs devtmpfs fusectl glusterfs nfs nfs4 none proc securityfs sysfs tmpfs";
+/// File systems of which one device is mounted in several places: an entry is known by its mount
+/// point.
+const SHARED: &str = "btrfs ceph cgroup debugfs devtmpfs fusectl glusterfs nfs nfs4 none proc \
+                      securityfs sysfs tmpfs";
 
 #[derive(Clone)]
 pub(super) struct Entry {
@@ -21,12 +23,18 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn parse(line: &str) -> Option<Self> {
-        let mut fields = line.split_whitespace().take_while(|field| !field.starts_with('#')).map(unescaped);
+        let mut fields =
+            line.split_whitespace().take_while(|field| !field.starts_with('#')).map(unescaped);
         Some(Self {
             device: fields.next()?,
             name: fields.next()?,
             fstype: fields.next()?,
-            options: fields.next().unwrap_or("defaults".into()).split(',').map(Into::into).collect(),
+            options: fields
+                .next()
+                .unwrap_or("defaults".into())
+                .split(',')
+                .map(Into::into)
+                .collect(),
             dump: fields.next().map_or(Ok(0), |number| number.parse()).ok()?,
             pass_num: fields.next().map_or(Ok(0), |number| number.parse()).ok()?,
         })
@@ -37,7 +45,11 @@ impl Entry {
     }
 
     /// `text` with this entry, and Salt's word for that change; `None` if it has it.
-    pub(super) fn kept_in(&self, text: &str, args: &Args) -> Result<Option<(String, &'static str)>, ArgumentError> {
+    pub(super) fn kept_in(
+        &self,
+        text: &str,
+        args: &Args,
+    ) -> Result<Option<(String, &'static str)>, ArgumentError> {
         let own = self.comparable();
         let compared = self.identifying_fields(args)?;
         let mut is_there = false;
@@ -50,16 +62,31 @@ impl Entry {
             is_updated |= differs;
             if differs { self.line() } else { line.into() }
         }));
-        Ok(if is_there { is_updated.then_some((new, "update")) } else { Some((new + &self.line() + "\n", "new")) })
+        Ok(if is_there {
+            is_updated.then_some((new, "update"))
+        } else {
+            Some((new + &self.line() + "\n", "new"))
+        })
     }
 
     fn identifying_fields(&self, args: &Args) -> Result<Vec<usize>, ArgumentError> {
         let mut names = args.texts("match_on")?;
         if names.is_empty() || names == ["auto"] {
-            names = vec![if SHARED.split(' ').any(|fstype| fstype == self.fstype) { "name" } else { "device" }.into()];
+            names = vec![
+                if SHARED.split(' ').any(|fstype| fstype == self.fstype) {
+                    "name"
+                } else {
+                    "device"
+                }
+                .into(),
+            ];
         }
-        let unknown = |name| ArgumentError(format!("match_on takes {}, not {name}", FIELDS.join(", ")));
-        names.iter().map(|name| FIELDS.iter().position(|field| field == name).ok_or_else(|| unknown(name))).collect()
+        let unknown =
+            |name| ArgumentError(format!("match_on takes {}, not {name}", FIELDS.join(", ")));
+        names
+            .iter()
+            .map(|name| FIELDS.iter().position(|field| field == name).ok_or_else(|| unknown(name)))
+            .collect()
     }
 
     fn comparable(&self) -> [String; 6] {
@@ -70,7 +97,8 @@ impl Entry {
 
     fn fields(&self) -> [String; 6] {
         let Self { device, name, fstype, options, dump, pass_num } = self;
-        let fields = [device, name, fstype, &options.join(","), &dump.to_string(), &pass_num.to_string()];
+        let fields =
+            [device, name, fstype, &options.join(","), &dump.to_string(), &pass_num.to_string()];
         fields.map(|field| field.replace(' ', r"\040").replace('\t', r"\011"))
     }
 

@@ -1,14 +1,17 @@
 //! The states `mount.*`: file systems, now and in fstab.
 //!
-//! **Invariants.** fstab changes last, so an entry that could not be mounted does not stop the next boot. A file system does not make way
-//! for a device that is not there, and one that is busy is not detached.
+//! **Invariants.** fstab changes last, so an entry that could not be mounted does not stop the next
+//! boot. A file system does not make way for a device that is not there, and one that is busy is
+//! not detached.
 
 mod active;
 mod fstab;
 
 use crate::file::{Ownership, absolute};
 use crate::words::{file_of, line};
-use crate::{Access, Args, FunctionError, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{
+    Access, Args, Found, FunctionError, Host, HostMut, Looked, Program, State, parameters,
+};
 use active::Active;
 use fstab::{Entry, unescaped};
 use serde_json::json;
@@ -16,12 +19,15 @@ use serde_json::json;
 pub(crate) const STATES: &[State] = &[
     State::new(
         "mount.mounted",
-        "A file system is mounted with these options, and stands in fstab. It is remounted when a watched state changes.",
+        "A file system is mounted with these options, and stands in fstab. \
+         It is remounted when a watched state changes.",
         parameters!(
-            "name, device, fstype, mkmnt=False, opts='defaults', dump=0, pass_num=0, config='/etc/fstab', persist=True, \
-             mount=True, user=None, match_on='auto', device_name_regex=None, extra_mount_invisible_options=None, \
-             extra_mount_invisible_keys=None, extra_mount_ignore_fs_keys=None, extra_mount_translate_options=None, \
-             hidden_opts=None, bind_mount_copy_active_opts=True, **kwargs"
+            "name, device, fstype, mkmnt=False, opts='defaults', dump=0, pass_num=0, \
+             config='/etc/fstab', persist=True, mount=True, user=None, match_on='auto', \
+             device_name_regex=None, extra_mount_invisible_options=None, \
+             extra_mount_invisible_keys=None, extra_mount_ignore_fs_keys=None, \
+             extra_mount_translate_options=None, hidden_opts=None, \
+             bind_mount_copy_active_opts=True, **kwargs"
         ),
         mounted,
     )
@@ -64,8 +70,10 @@ fn mounted(host: &Host, args: &Args) -> Looked {
     match Active::at(host, name)? {
         None => {
             if args.flag("mkmnt", false)? && host.metadata(name)?.is_none() {
-                steps.mount_point =
-                    Some((name.clone(), Ownership { user: args.filled_line("user")?, ..Ownership::default() }));
+                steps.mount_point = Some((
+                    name.clone(),
+                    Ownership { user: args.filled_line("user")?, ..Ownership::default() },
+                ));
                 changes["mkmnt"] = json!(name);
             }
             if args.flag("mount", true)? {
@@ -76,18 +84,23 @@ fn mounted(host: &Host, args: &Args) -> Looked {
         Some(_) if !args.flag("mount", true)? => {}
         Some(active) if !active.is_of(host, args, &entry.device, name)? => {
             if !may_exist(host, &entry.device)? {
-                return Found::lacking(format!("There is no device {}, so {name} keeps what it has", entry.device));
+                return Found::lacking(format!(
+                    "There is no device {}, so {name} keeps what it has",
+                    entry.device
+                ));
             }
             steps.programs = vec![umount(host, args, name)?, mount(host, args, &entry, "")?];
             changes = json!({"umount": format!("Forced unmount because it was {}", active.source()), "mount": true});
         }
         Some(active) => {
             let is_former = |old: &Entry| persists && old.is_at(name) && old.device == entry.device;
-            let former = fstab.lines().filter_map(Entry::parse).find(is_former).map(|old| old.options);
+            let former =
+                fstab.lines().filter_map(Entry::parse).find(is_former).map(|old| old.options);
             let wrong = active.wrong_options(host, args, &entry, &former.unwrap_or_default())?;
             if !wrong.is_empty() {
                 steps.programs = remount(host, args, &entry)?;
-                changes["umount"] = json!(format!("Forced remount because options ({}) changed", wrong.join(",")));
+                changes["umount"] =
+                    json!(format!("Forced remount because options ({}) changed", wrong.join(",")));
             }
         }
     }
@@ -123,7 +136,9 @@ fn unmounted(host: &Host, args: &Args) -> Looked {
         changes["umount"] = json!(true);
     }
     let (config, fstab) = read_fstab(host, args)?;
-    let is_meant = |entry: Entry| entry.is_at(&name) && device.as_ref().is_none_or(|device| *device == entry.device);
+    let is_meant = |entry: Entry| {
+        entry.is_at(&name) && device.as_ref().is_none_or(|device| *device == entry.device)
+    };
     let goes = |line: &str| Entry::parse(line).is_some_and(is_meant);
     if args.flag("persist", false)? && fstab.lines().any(goes) {
         steps.fstab = Some((config, file_of(fstab.lines().filter(|line| !goes(line)))));
@@ -137,12 +152,17 @@ fn unmounted(host: &Host, args: &Args) -> Looked {
 
 fn wanted(host: &Host, args: &Args) -> Result<Entry, FunctionError> {
     let options = line("opts", &args.items("opts")?.join(","))?;
-    let device = args.filled_line("device")?.ok_or_else(|| crate::ArgumentError("device is missing".into()))?;
+    let device = args
+        .filled_line("device")?
+        .ok_or_else(|| crate::ArgumentError("device is missing".into()))?;
     Ok(Entry {
         device: unescaped(&device),
         name: line("name", &absolute(host, args, "name")?)?,
         fstype: args.word("fstype", "._-,")?,
-        options: if options.is_empty() { "defaults" } else { &options }.split(',').map(unescaped).collect(),
+        options: if options.is_empty() { "defaults" } else { &options }
+            .split(',')
+            .map(unescaped)
+            .collect(),
         dump: args.integer("dump")?.unwrap_or(0),
         pass_num: args.integer("pass_num")?.unwrap_or(0),
     })
@@ -162,10 +182,24 @@ fn may_exist(host: &Host, device: &str) -> Result<bool, FunctionError> {
     Ok(!active::is_path(device) || host.metadata(device)?.is_some())
 }
 
-fn mount(host: &Host, args: &Args, entry: &Entry, more_options: &str) -> Result<Program, FunctionError> {
+fn mount(
+    host: &Host,
+    args: &Args,
+    entry: &Entry,
+    more_options: &str,
+) -> Result<Program, FunctionError> {
     let options = entry.options.join(",") + more_options;
-    let mount = host.tool("mount").args(["-o", &options, "-t", &entry.fstype, "--", &entry.device, &entry.name]);
-    let mount = mount.uses(Some(&entry.device).filter(|device| active::is_path(device)), Access::ByName);
+    let mount = host.tool("mount").args([
+        "-o",
+        &options,
+        "-t",
+        &entry.fstype,
+        "--",
+        &entry.device,
+        &entry.name,
+    ]);
+    let mount =
+        mount.uses(Some(&entry.device).filter(|device| active::is_path(device)), Access::ByName);
     Ok(mount.uses([&entry.name], Access::ByName).runas(args.filled_line("user")?))
 }
 

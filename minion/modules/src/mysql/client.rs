@@ -1,11 +1,12 @@
 //! Questions and statements for the server.
 //!
-//! **Invariants.** Names and values enter SQL through [`identifier`] and [`literal`] only. The client reads how to connect from a file
-//! without a name, and no option file of the host unless the state names one.
+//! **Invariants.** Names and values enter SQL through [`identifier`] and [`literal`] only. The
+//! client reads how to connect from a file without a name, and no option file of the host unless
+//! the state names one.
 
 use saltern_host::host::cannot;
 use saltern_host::words::line;
-use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, Looked, Ran, process, python};
+use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked, Ran, process, python};
 use serde_json::Value;
 use std::io::Write;
 use std::os::fd::AsRawFd;
@@ -21,8 +22,8 @@ const CONNECTION: [(&str, &str); 6] = [
 ];
 
 /// In binary mode the client has no commands of its own, such as `\!`.
-const OPTIONS: &str =
-    "--batch --raw --skip-column-names --binary-mode --skip-force --default-character-set=utf8mb4 --connect-timeout=30";
+const OPTIONS: &str = "--batch --raw --skip-column-names --binary-mode --skip-force \
+                       --default-character-set=utf8mb4 --connect-timeout=30";
 
 /// The text of an option file.
 pub(super) struct Client(String);
@@ -31,12 +32,17 @@ impl Client {
     pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let setting = |name: &str| -> Result<Option<String>, FunctionError> {
             let argument = format!("connection_{name}");
-            if args.keywords().contains_key(&argument) || args.get("connection_default_file").is_some() {
+            if args.keywords().contains_key(&argument)
+                || args.get("connection_default_file").is_some()
+            {
                 return Ok(args.filled_text(&argument)?);
             }
             Ok(host.tree().option(&format!("mysql.{name}"))?.as_ref().map(python::text))
         };
-        let mut options = setting("default_file")?.map(|file| host.read_config(file)).transpose()?.unwrap_or_default();
+        let mut options = setting("default_file")?
+            .map(|file| host.read_config(file))
+            .transpose()?
+            .unwrap_or_default();
         if let Some(group) = setting("default_group")? {
             options = options.replace(&format!("[{group}]"), "[client]");
         }
@@ -67,15 +73,22 @@ impl Client {
             .stdin(format!("SET sql_mode = '', sql_quote_show_create = 1;\n{sql};\n"));
         // Not as the state's `runas`: the file is the minion's.
         let ran = host.wait(process::run(&host.context, &program))?;
-        // The client repeats a statement that fails, and the server the place of a mistake: either may hold a password.
-        let error = ran.stderr.lines().rfind(|line| line.starts_with("ERROR ")).unwrap_or(&ran.stderr);
+        // The client repeats a statement that fails, and the server the place of a mistake: either
+        // may hold a password.
+        let error =
+            ran.stderr.lines().rfind(|line| line.starts_with("ERROR ")).unwrap_or(&ran.stderr);
         let stderr = error.split(" near '").next().unwrap_or_default().to_owned();
         Ran { stderr, ..ran }.checked()
     }
 
     /// The one row of `SELECT JSON_OBJECT(…)`, if there is one.
     pub(super) fn row(&self, host: &Host, sql: &str) -> Result<Option<Value>, FunctionError> {
-        self.ask(host, sql)?.lines().next().map(str::parse).transpose().map_err(cannot("understand", "mysql"))
+        self.ask(host, sql)?
+            .lines()
+            .next()
+            .map(str::parse)
+            .transpose()
+            .map_err(cannot("understand", "mysql"))
     }
 
     /// [`Found::to_be`], with `sql` as the act.

@@ -2,7 +2,7 @@
 
 use super::client::{Client, identifier, literal};
 use saltern_host::words::line;
-use saltern_host::{Args, FunctionError, Found, Host, Looked, python};
+use saltern_host::{Args, Found, FunctionError, Host, Looked, python};
 use serde_json::{Value, json};
 
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
@@ -21,7 +21,12 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         }
     }
     if row.is_null() {
-        return client.change(&subject, "created", json!({name: "Present"}), format!("CREATE {sql}"));
+        return client.change(
+            &subject,
+            "created",
+            json!({name: "Present"}),
+            format!("CREATE {sql}"),
+        );
     }
     if changes == json!({}) {
         return Found::as_wanted(format!("{subject} is already present"));
@@ -33,17 +38,28 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let name = line("name", &args.required_text("name")?)?;
     let client = Client::new(host, args)?;
     if name.eq_ignore_ascii_case("mysql") {
-        return Err(saltern_host::ArgumentError("the database mysql holds the server's users, and stays".into()).into());
+        return Err(saltern_host::ArgumentError(
+            "the database mysql holds the server's users, and stays".into(),
+        )
+        .into());
     }
     if find(host, &client, &name)?.is_none() {
-        return Found::as_wanted(format!("Database {name} is not present, so it cannot be removed"));
+        return Found::as_wanted(format!(
+            "Database {name} is not present, so it cannot be removed"
+        ));
     }
     let sql = format!("DROP DATABASE {}", identifier(&name));
     client.change(&format!("Database {name}"), "removed", json!({name: "Absent"}), sql)
 }
 
 fn find(host: &Host, client: &Client, name: &str) -> Result<Option<Value>, FunctionError> {
-    let columns = "JSON_OBJECT('character_set', default_character_set_name, 'collate', default_collation_name)";
-    client
-        .row(host, &format!("SELECT {columns} FROM information_schema.schemata WHERE schema_name = {}", literal(name)))
+    let columns = "JSON_OBJECT('character_set', default_character_set_name, 'collate', \
+                   default_collation_name)";
+    client.row(
+        host,
+        &format!(
+            "SELECT {columns} FROM information_schema.schemata WHERE schema_name = {}",
+            literal(name)
+        ),
+    )
 }

@@ -1,11 +1,12 @@
-//! `mysql_grants.*`: the privileges of a user on exactly one of `*.*`, `database.*` and `database.table`.
+//! `mysql_grants.*`: the privileges of a user on exactly one of `*.*`, `database.*` and
+//! `database.table`.
 //!
 //! **Invariant.** A grant never creates its user, who would have no password.
 
 use super::client::{Client, identifier, literal};
 use super::user::Account;
 use saltern_host::words::{line, word};
-use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, Looked, python};
+use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked, python};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -39,7 +40,8 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     };
     let held = grant.held(host)?;
     let tls = required_tls(args, &user)?;
-    let mut sql = Vec::from_iter(tls.map(|tls| format!("ALTER USER {} REQUIRE {tls}", grant.account.sql())));
+    let mut sql =
+        Vec::from_iter(tls.map(|tls| format!("ALTER USER {} REQUIRE {tls}", grant.account.sql())));
     if !grant.named.iter().all(|privilege| covers(&held, privilege)) {
         if args.flag("revoke_first", false)? {
             sql.extend(grant.statements("REVOKE", "FROM", held.difference(&grant.named)));
@@ -49,17 +51,39 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     if sql.is_empty() {
         return Found::as_wanted(format!("{} is already present", grant.subject));
     }
-    grant.client.change(&grant.subject, "added", json!({args.required_text("name")?: "Present"}), sql.join(";\n"))
+    grant.client.change(
+        &grant.subject,
+        "added",
+        json!({args.required_text("name")?: "Present"}),
+        sql.join(";\n"),
+    )
 }
 
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let grant = Grant::read(host, args)?;
-    let held = grant.account.find(host, &grant.client)?.map(|_| grant.held(host)).transpose()?.unwrap_or_default();
-    let sql = grant.statements("REVOKE", "FROM", grant.named.iter().filter(|privilege| covers(&held, privilege)));
+    let held = grant
+        .account
+        .find(host, &grant.client)?
+        .map(|_| grant.held(host))
+        .transpose()?
+        .unwrap_or_default();
+    let sql = grant.statements(
+        "REVOKE",
+        "FROM",
+        grant.named.iter().filter(|privilege| covers(&held, privilege)),
+    );
     if sql.is_empty() {
-        return Found::as_wanted(format!("{} is not present, so it cannot be revoked", grant.subject));
+        return Found::as_wanted(format!(
+            "{} is not present, so it cannot be revoked",
+            grant.subject
+        ));
     }
-    grant.client.change(&grant.subject, "revoked", json!({args.required_text("name")?: "Absent"}), sql.join(";\n"))
+    grant.client.change(
+        &grant.subject,
+        "revoked",
+        json!({args.required_text("name")?: "Absent"}),
+        sql.join(";\n"),
+    )
 }
 
 impl Grant {
@@ -78,7 +102,9 @@ impl Grant {
         let on = format!(" ON {} TO ", self.object);
         let mut held = Privileges::new();
         let shown = self.client.ask(host, &format!("SHOW GRANTS FOR {}", self.account.sql()))?;
-        for (list, rest) in shown.lines().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(&on)) {
+        for (list, rest) in
+            shown.lines().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(&on))
+        {
             if !rest.starts_with("PUBLIC") {
                 held.extend(privileges(list)?);
                 held.extend(rest.contains(" WITH GRANT OPTION").then(|| GRANT_OPTION.into()));
@@ -88,7 +114,9 @@ impl Grant {
         if self.named.contains(ALL) && held.contains("SUPER") {
             let known = self.client.ask(host, "SHOW PRIVILEGES")?.to_uppercase();
             let mut known = known.lines().filter_map(|row| row.split('\t').next());
-            if known.all(|name| held.contains(name) || ["USAGE", "PROXY", GRANT_OPTION].contains(&name)) {
+            if known
+                .all(|name| held.contains(name) || ["USAGE", "PROXY", GRANT_OPTION].contains(&name))
+            {
                 held.insert(ALL.into());
             }
         }
@@ -96,10 +124,20 @@ impl Grant {
     }
 
     /// `ALL PRIVILEGES` cannot stand in a list.
-    fn statements<'a>(&self, verb: &str, to: &str, privileges: impl Iterator<Item = &'a String>) -> Vec<String> {
-        let (all, others): (Vec<&str>, Vec<&str>) = privileges.map(String::as_str).partition(|name| *name == ALL);
+    fn statements<'a>(
+        &self,
+        verb: &str,
+        to: &str,
+        privileges: impl Iterator<Item = &'a String>,
+    ) -> Vec<String> {
+        let (all, others): (Vec<&str>, Vec<&str>) =
+            privileges.map(String::as_str).partition(|name| *name == ALL);
         let lists = [all, others].into_iter().filter(|list| !list.is_empty());
-        lists.map(|list| format!("{verb} {} ON {} {to} {}", list.join(", "), self.object, self.account.sql())).collect()
+        lists
+            .map(|list| {
+                format!("{verb} {} ON {} {to} {}", list.join(", "), self.object, self.account.sql())
+            })
+            .collect()
     }
 }
 
@@ -117,12 +155,22 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
     };
     for item in list.split(separates) {
         let (name, columns) = item.split_once('(').unwrap_or((item, ""));
-        let name = word("a privilege", &name.split_whitespace().collect::<Vec<_>>().join(" ").to_uppercase(), " _")?;
+        let name = word(
+            "a privilege",
+            &name.split_whitespace().collect::<Vec<_>>().join(" ").to_uppercase(),
+            " _",
+        )?;
         if name.split(' ').any(|part| part == "ON") {
             return Err(ArgumentError(format!("grant takes privileges only, not {name}")));
         }
-        let name = SYNONYMS.iter().find(|(synonym, _)| *synonym == name).map_or(name.as_str(), |(_, name)| name);
-        for column in columns.split(',').map(|column| column.trim().trim_matches([' ', '`', ')']).to_lowercase()) {
+        let name = SYNONYMS
+            .iter()
+            .find(|(synonym, _)| *synonym == name)
+            .map_or(name.as_str(), |(_, name)| name);
+        for column in columns
+            .split(',')
+            .map(|column| column.trim().trim_matches([' ', '`', ')']).to_lowercase())
+        {
             privileges.insert(if column.is_empty() {
                 name.into()
             } else {
@@ -134,20 +182,26 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
     Ok(privileges)
 }
 
-/// In `database.*` an underscore stands for any character, unless it is escaped. Without `escape` the state has done the quoting.
+/// In `database.*` an underscore stands for any character, unless it is escaped. Without `escape`
+/// the state has done the quoting.
 fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
-    let (database, table) =
-        given.rsplit_once('.').ok_or_else(|| ArgumentError(format!("database needs its tables, as in {given}.*")))?;
+    let (database, table) = given
+        .rsplit_once('.')
+        .ok_or_else(|| ArgumentError(format!("database needs its tables, as in {given}.*")))?;
     let quoted = |name: &str| match name {
         "*" => name.into(),
         _ if escapes => identifier(name),
         _ => identifier(&name.trim_matches('`').replace("``", "`").replace("%%", "%")),
     };
-    let (kind, database) = match database.split_once(' ').filter(|_| !escapes && !database.starts_with('`')) {
-        Some((kind, database)) => (word("a kind of routine", kind, "")?.to_uppercase() + " ", database),
-        None => (String::new(), database),
-    };
-    let database = if escapes && table == "*" { database.replace('_', r"\_") } else { database.into() };
+    let (kind, database) =
+        match database.split_once(' ').filter(|_| !escapes && !database.starts_with('`')) {
+            Some((kind, database)) => {
+                (word("a kind of routine", kind, "")?.to_uppercase() + " ", database)
+            }
+            None => (String::new(), database),
+        };
+    let database =
+        if escapes && table == "*" { database.replace('_', r"\_") } else { database.into() };
     Ok(format!("{kind}{}.{}", quoted(&database), quoted(table)))
 }
 
@@ -155,7 +209,9 @@ fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
 fn required_tls(args: &Args, user: &Value) -> Result<Option<String>, ArgumentError> {
     let mut clauses = Vec::new();
     let mut holds = true;
-    for (name, value) in args.mapping("ssl_option")?.iter().filter(|(_, value)| python::is_true(value)) {
+    for (name, value) in
+        args.mapping("ssl_option")?.iter().filter(|(_, value)| python::is_true(value))
+    {
         let name = name.to_uppercase();
         let (clause, has) = match name.as_str() {
             "SSL" => (name, user["tls"] != ""),

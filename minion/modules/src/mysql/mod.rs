@@ -1,4 +1,5 @@
-//! The states `mysql_*`: databases, users and grants of MariaDB and MySQL, through their client program.
+//! The states `mysql_*`: databases, users and grants of MariaDB and MySQL, through their client
+//! program.
 
 mod client;
 mod database;
@@ -26,7 +27,8 @@ pub const STATES: &[State] = &[
         "mysql_grants.absent",
         "A user lacks these privileges on a database or table.",
         parameters!(
-            "name, grant=None, database=None, user=None, host='localhost', grant_option=False, escape=True, **connection_args"
+            "name, grant=None, database=None, user=None, host='localhost', grant_option=False, \
+             escape=True, **connection_args"
         ),
         grants::absent,
     ),
@@ -34,8 +36,8 @@ pub const STATES: &[State] = &[
         "mysql_grants.present",
         "A user has these privileges on a database or table.",
         parameters!(
-            "name, grant=None, database=None, user=None, host='localhost', grant_option=False, escape=True, \
-             revoke_first=False, ssl_option=False, **connection_args"
+            "name, grant=None, database=None, user=None, host='localhost', grant_option=False, \
+             escape=True, revoke_first=False, ssl_option=False, **connection_args"
         ),
         grants::present,
     ),
@@ -49,8 +51,9 @@ pub const STATES: &[State] = &[
         "mysql_user.present",
         "A user exists, with this password.",
         parameters!(
-            "name, host='localhost', password=None, password_hash=None, allow_passwordless=False, unix_socket=False, \
-             password_column=None, auth_plugin='mysql_native_password', **connection_args"
+            "name, host='localhost', password=None, password_hash=None, allow_passwordless=False, \
+             unix_socket=False, password_column=None, auth_plugin='mysql_native_password', \
+             **connection_args"
         ),
         user::present,
     ),

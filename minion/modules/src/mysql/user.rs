@@ -2,7 +2,7 @@
 
 use super::client::{Client, identifier, literal};
 use saltern_host::words::line;
-use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, Looked};
+use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked};
 use serde_json::{Value, json};
 use sha1::{Digest, Sha1};
 
@@ -26,11 +26,16 @@ impl Account {
     }
 
     /// How it logs in, and what it has to show of TLS.
-    pub(super) fn find(&self, host: &Host, client: &Client) -> Result<Option<Value>, FunctionError> {
+    pub(super) fn find(
+        &self,
+        host: &Host,
+        client: &Client,
+    ) -> Result<Option<Value>, FunctionError> {
         let sql = format!(
-            "SELECT JSON_OBJECT('plugin', CAST(plugin AS CHAR), 'hash', HEX(authentication_string), 'tls', CAST(ssl_type AS CHAR), \
-             'CIPHER', CAST(ssl_cipher AS CHAR), 'ISSUER', CAST(x509_issuer AS CHAR), 'SUBJECT', CAST(x509_subject AS CHAR)) \
-             FROM mysql.user WHERE user = {} AND host = {}",
+            "SELECT JSON_OBJECT('plugin', CAST(plugin AS CHAR), 'hash', \
+             HEX(authentication_string), 'tls', CAST(ssl_type AS CHAR), 'CIPHER', \
+             CAST(ssl_cipher AS CHAR), 'ISSUER', CAST(x509_issuer AS CHAR), 'SUBJECT', \
+             CAST(x509_subject AS CHAR)) FROM mysql.user WHERE user = {} AND host = {}",
             literal(&self.user),
             literal(&self.host)
         );
@@ -63,13 +68,21 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let sql = format!("USER {} IDENTIFIED WITH {} {clause}", account.sql(), identifier(&plugin));
     let subject = format!("User {account}");
     let Some(row) = account.find(host, &client)? else {
-        return client.change(&subject, "added", json!({account.user: "Present"}), format!("CREATE {sql}"));
+        return client.change(
+            &subject,
+            "added",
+            json!({account.user: "Present"}),
+            format!("CREATE {sql}"),
+        );
     };
     let holds = match &credential {
         _ if row["plugin"] != plugin => false,
         Credential::Hash(hash) => row["hash"] == hex::encode_upper(hash),
         Credential::Password(password) => {
-            let user = client.with("user", &account.user)?.with("password", password)?.with("database", "")?;
+            let user = client
+                .with("user", &account.user)?
+                .with("password", password)?
+                .with("database", "")?;
             user.ask(host, "SELECT CURRENT_USER()") == Ok(account.to_string())
         }
     };
@@ -85,10 +98,18 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 }
 
 /// The plugin, and what it is given. As in Salt, `auth_plugin` is for MySQL only.
-fn wanted(host: &Host, args: &Args, client: &Client) -> Result<(String, Credential), FunctionError> {
-    let is_mariadb = || client.ask(host, "SELECT VERSION()").map(|version| version.contains("MariaDB"));
+fn wanted(
+    host: &Host,
+    args: &Args,
+    client: &Client,
+) -> Result<(String, Credential), FunctionError> {
+    let is_mariadb =
+        || client.ask(host, "SELECT VERSION()").map(|version| version.contains("MariaDB"));
     if args.flag("unix_socket", false)? {
-        return Ok((if is_mariadb()? { "unix_socket" } else { "auth_socket" }.into(), Credential::Hash(String::new())));
+        return Ok((
+            if is_mariadb()? { "unix_socket" } else { "auth_socket" }.into(),
+            Credential::Hash(String::new()),
+        ));
     }
     let plugin = match args.filled_line("auth_plugin")? {
         Some(plugin) if !is_mariadb()? => plugin,
@@ -96,15 +117,17 @@ fn wanted(host: &Host, args: &Args, client: &Client) -> Result<(String, Credenti
     };
     let credential = match (args.filled_line("password")?, args.filled_line("password_hash")?) {
         (Some(password), _) if plugin != NATIVE => Credential::Password(password),
-        (Some(password), _) => {
-            Credential::Hash(format!("*{}", hex::encode_upper(Sha1::digest(Sha1::digest(password)))))
-        }
+        (Some(password), _) => Credential::Hash(format!(
+            "*{}",
+            hex::encode_upper(Sha1::digest(Sha1::digest(password)))
+        )),
         (None, Some(hash)) => Credential::Hash(hash),
         (None, None) if args.flag("allow_passwordless", false)? => Credential::Hash(String::new()),
         (None, None) => {
-            return Err(
-                ArgumentError("it needs password, password_hash, unix_socket or allow_passwordless".into()).into()
-            );
+            return Err(ArgumentError(
+                "it needs password, password_hash, unix_socket or allow_passwordless".into(),
+            )
+            .into());
         }
     };
     Ok((plugin, credential))

@@ -1,9 +1,11 @@
 //! `pip.*` and `virtualenv.*`: Python packages, and the environments that hold them.
 //!
-//! pip itself judges versions, markers and requirements files: a look asks it what it would install (`--dry-run`, pip 22.2 and
-//! newer), unless the list of installed packages answers already. Changes are the difference of that list before and after.
+//! pip itself judges versions, markers and requirements files: a look asks it what it would install
+//! (`--dry-run`, pip 22.2 and newer), unless the list of installed packages answers already.
+//! Changes are the difference of that list before and after.
 //!
-//! **Caveats.** For a dry run pip may download a source package and run its build script. With an older pip the state *may run*.
+//! **Caveats.** For a dry run pip may download a source package and run its build script. With an
+//! older pip the state *may run*.
 
 mod functions;
 pub(crate) mod requirements;
@@ -22,12 +24,15 @@ use std::collections::BTreeMap;
 type Packages = BTreeMap<String, String>;
 
 /// Parameters that reach pip as variables, because a URL may hold a password.
-const VARIABLES: [(&str, &str); 3] =
-    [("index_url", "PIP_INDEX_URL"), ("extra_index_url", "PIP_EXTRA_INDEX_URL"), ("proxy", "PIP_PROXY")];
+const VARIABLES: [(&str, &str); 3] = [
+    ("index_url", "PIP_INDEX_URL"),
+    ("extra_index_url", "PIP_EXTRA_INDEX_URL"),
+    ("proxy", "PIP_PROXY"),
+];
 
 /// Parameters that may name a local file or directory.
-const PATHS: &str =
-    "cache_dir cert download_cache editable find_links log pip_cache_dir pip_download_cache source target";
+const PATHS: &str = "cache_dir cert download_cache editable find_links log pip_cache_dir \
+                     pip_download_cache source target";
 
 /// The pip of one Python environment.
 #[derive(Clone)]
@@ -43,15 +48,19 @@ impl Pip {
         let mut program = match bin_env {
             None => host.tool("python3 -m pip"),
             Some(path) => {
-                let file = path.rsplit('/').next().filter(|_| !host.is_dir(&path)).unwrap_or_default();
+                let file =
+                    path.rsplit('/').next().filter(|_| !host.is_dir(&path)).unwrap_or_default();
                 match file.trim_end_matches(|c: char| c.is_ascii_digit() || ".-".contains(c)) {
                     "pip" => Program::new(path),
                     "python" | "pypy" => Program::new(path).args(["-m", "pip"]),
-                    _ if path.starts_with('/') => Program::new(format!("{path}/bin/python")).args(["-m", "pip"]),
+                    _ if path.starts_with('/') => {
+                        Program::new(format!("{path}/bin/python")).args(["-m", "pip"])
+                    }
                     _ => {
-                        return Err(
-                            ArgumentError(format!("{path} is neither a pip, a Python nor an absolute path")).into()
-                        );
+                        return Err(ArgumentError(format!(
+                            "{path} is neither a pip, a Python nor an absolute path"
+                        ))
+                        .into());
                     }
                 }
             }
@@ -70,7 +79,9 @@ impl Pip {
             // `python -m pip` looks for pip in the working directory first.
             program = program.uses(["pip"], Access::Execute);
         }
-        let program = program.args(["--disable-pip-version-check", "--no-input"]).args(args.texts("global_options")?);
+        let program = program
+            .args(["--disable-pip-version-check", "--no-input"])
+            .args(args.texts("global_options")?);
         Ok(Self {
             program: program.runas(args.filled_line("user")?).cwd(args.filled_line("cwd")?),
             target: args.filled_line("target")?,
@@ -87,7 +98,9 @@ impl Pip {
     }
 
     fn installed(&self, host: &Host) -> Result<Packages, FunctionError> {
-        let list = self.command("list --format=json").args(self.target.iter().map(|dir| format!("--path={dir}")));
+        let list = self
+            .command("list --format=json")
+            .args(self.target.iter().map(|dir| format!("--path={dir}")));
         Ok(packages(&parse(&host.output(&list)?)?, "/name", "/version"))
     }
 }
@@ -99,13 +112,20 @@ fn parse(output: &str) -> Result<Value, FunctionError> {
 /// Of each item of a list, the texts at two JSON pointers.
 fn packages(list: &Value, name: &str, version: &str) -> Packages {
     let text = |item: &Value, pointer| Some(item.pointer(pointer)?.as_str()?.to_owned());
-    list.as_array().into_iter().flatten().filter_map(|item| text(item, name).zip(text(item, version))).collect()
+    list.as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|item| text(item, name).zip(text(item, version)))
+        .collect()
 }
 
 /// The version of a package, whose name is compared as PEP 503 says.
 fn version_of<'a>(packages: &'a Packages, name: &str) -> Option<&'a str> {
     let normal = |name: &str| name.trim().to_lowercase().replace(['_', '.'], "-");
-    packages.iter().find(|(known, _)| normal(known) == normal(name)).map(|(_, version)| version.as_str())
+    packages
+        .iter()
+        .find(|(known, _)| normal(known) == normal(name))
+        .map(|(_, version)| version.as_str())
 }
 
 /// `name==version` of what `packages` has and `other` has not.

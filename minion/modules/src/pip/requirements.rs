@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 /// Parameters for options that no maintained pip has.
-const DROPPED: &str = "mirrors build download pip_download no_install no_download allow_all_external allow_external \
-                       allow_unverified process_dependency_links repo";
+const DROPPED: &str = "mirrors build download pip_download no_install no_download \
+                       allow_all_external allow_external allow_unverified process_dependency_links \
+                       repo";
 
 const SWITCHES: &[(&str, &str)] = &[
     ("no_index", "--no-index"),
@@ -61,17 +62,27 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn new(pip: Pip, specifiers: Vec<String>, args: &Args) -> Result<Self, ArgumentError> {
+    pub(super) fn new(
+        pip: Pip,
+        specifiers: Vec<String>,
+        args: &Args,
+    ) -> Result<Self, ArgumentError> {
         DROPPED
             .split(' ')
             .filter(|name| args.filled(name).is_some())
             .try_for_each(|name| args.refuse(name, "pip has dropped that option"))?;
         let mut options = args.options(OPTIONS)?;
-        options.extend([args.switches(SWITCHES)?, args.switches(REPLACING)?].concat().into_iter().map(Into::into));
+        options.extend(
+            [args.switches(SWITCHES)?, args.switches(REPLACING)?]
+                .concat()
+                .into_iter()
+                .map(Into::into),
+        );
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), Into::into);
         for extra in args.list("extra_args") {
             match extra.as_object() {
-                Some(pairs) => options.extend(pairs.iter().flat_map(|(option, value)| [option.clone(), text(value)])),
+                Some(pairs) => options
+                    .extend(pairs.iter().flat_map(|(option, value)| [option.clone(), text(value)])),
                 None => options.push(text(extra)),
             }
         }
@@ -80,7 +91,12 @@ impl Request {
 
     /// What was asked for, for people.
     pub(super) fn names(&self) -> Result<Vec<String>, ArgumentError> {
-        Ok([self.specifiers.clone(), self.args.items("requirements")?, self.args.texts("editable")?].concat())
+        Ok([
+            self.specifiers.clone(),
+            self.args.items("requirements")?,
+            self.args.texts("editable")?,
+        ]
+        .concat())
     }
 
     /// What installing would bring; `None` if only installing can tell.
@@ -102,7 +118,8 @@ impl Request {
         if self.args.get("editable").is_some() {
             return Ok(None);
         }
-        let (dry_run, _files) = self.program(host, self.pip.command("install --dry-run --quiet --report=-"))?;
+        let (dry_run, _files) =
+            self.program(host, self.pip.command("install --dry-run --quiet --report=-"))?;
         let Ok(report) = host.output(&dry_run) else { return Ok(None) };
         let planned = packages(&parse(&report)?["install"], "/metadata/name", "/metadata/version");
         let is_forced = self.args.flag("force_reinstall", false)?;
@@ -111,7 +128,10 @@ impl Request {
 
     /// The command, and the directory that has to last while it runs.
     pub(super) fn install_command(&self, host: &Host) -> Result<(Program, TempDir), FunctionError> {
-        self.program(host, self.pip.command("install").args(self.args.options(&[("log", "--log")])?))
+        self.program(
+            host,
+            self.pip.command("install").args(self.args.options(&[("log", "--log")])?),
+        )
     }
 
     /// Installs, and returns what came and what went.
@@ -129,13 +149,15 @@ impl Request {
     }
 }
 
-/// A list of specifiers, or a text in which commas separate both packages and the conditions on one: `a>=1,<2,b`.
+/// A list of specifiers, or a text in which commas separate both packages and the conditions on
+/// one: `a>=1,<2,b`.
 pub(super) fn specifiers(args: &Args, parameter: &str) -> Result<Vec<String>, ArgumentError> {
     let mut specifiers: Vec<String> = Vec::new();
     for item in args.items(parameter)? {
         match specifiers.last_mut() {
             Some(last)
-                if item.starts_with(['<', '>', '=', '!', '~']) || (last.contains('[') && !last.contains(']')) =>
+                if item.starts_with(['<', '>', '=', '!', '~'])
+                    || (last.contains('[') && !last.contains(']')) =>
             {
                 last.extend([",", &item]);
             }
@@ -145,7 +167,8 @@ pub(super) fn specifiers(args: &Args, parameter: &str) -> Result<Vec<String>, Ar
     Ok(specifiers)
 }
 
-/// The options for `requirements`. Files of the tree are copied, with those that they name, into a directory that only `user` can read.
+/// The options for `requirements`. Files of the tree are copied, with those that they name, into a
+/// directory that only `user` can read.
 pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), FunctionError> {
     let failed = cannot("write to", std::env::temp_dir());
     let private = Permissions::from_mode(0o700);
@@ -154,7 +177,8 @@ pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), 
     for url in args.items("requirements")? {
         let path = match url.strip_prefix("salt://") {
             Some(path) => {
-                let (path, saltenv) = path.split_once("?saltenv=").unwrap_or((path, args.saltenv()));
+                let (path, saltenv) =
+                    path.split_once("?saltenv=").unwrap_or((path, args.saltenv()));
                 copy(host, path, saltenv, dir.path())?
             }
             None => url.into(),
@@ -178,16 +202,20 @@ fn copy(host: &Host, first: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, 
             std::fs::write(&copy, &content)?;
             // The agent's umask may be stricter than `user` can bear.
             let mut inside = copy.ancestors().take_while(|path| *path != dir);
-            inside.try_for_each(|path| std::fs::set_permissions(path, Permissions::from_mode(0o755)))
+            inside
+                .try_for_each(|path| std::fs::set_permissions(path, Permissions::from_mode(0o755)))
         };
         write().map_err(cannot("write", &copy))?;
         for line in String::from_utf8_lossy(&content).lines() {
             let named = ["--requirement", "--constraint", "-r", "-c"]
                 .iter()
                 .find_map(|option| line.trim().strip_prefix(option));
-            let named = named.and_then(|rest| rest.trim_start_matches('=').split_whitespace().next());
+            let named =
+                named.and_then(|rest| rest.trim_start_matches('=').split_whitespace().next());
             open.extend(
-                named.filter(|name| !name.starts_with('/') && !name.contains("://")).map(|name| beside(&path, name)),
+                named
+                    .filter(|name| !name.starts_with('/') && !name.contains("://"))
+                    .map(|name| beside(&path, name)),
             );
         }
     }

@@ -3,7 +3,7 @@
 use super::functions::uninstall;
 use super::requirements::{Request, specifiers};
 use super::{Pip, version_of};
-use crate::{Args, Found, Host, HostMut, Looked, StateResult, State, parameters};
+use crate::{Args, Found, Host, HostMut, Looked, State, StateResult, parameters};
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -12,12 +12,14 @@ pub(crate) const STATES: &[State] = &[
         name: "pip.installed",
         doc: "Python packages are installed, in bin_env or for the host's python3.",
         parameters: parameters!(
-            "name, pkgs=None, pip_bin=None, requirements=None, bin_env=None, use_wheel=False, no_use_wheel=False, \
-             log=None, proxy=None, timeout=None, editable=None, find_links=None, index_url=None, extra_index_url=None, \
-             no_index=False, target=None, download_cache=None, source=None, upgrade=False, force_reinstall=False, \
-             ignore_installed=False, exists_action=None, no_deps=False, install_options=None, global_options=None, \
-             user=None, cwd=None, pre_releases=False, cert=None, env_vars=None, use_vt=False, trusted_host=None, \
-             no_cache_dir=False, cache_dir=None, no_binary=None, extra_args=None, **kwargs"
+            "name, pkgs=None, pip_bin=None, requirements=None, bin_env=None, use_wheel=False, \
+             no_use_wheel=False, log=None, proxy=None, timeout=None, editable=None, \
+             find_links=None, index_url=None, extra_index_url=None, no_index=False, target=None, \
+             download_cache=None, source=None, upgrade=False, force_reinstall=False, \
+             ignore_installed=False, exists_action=None, no_deps=False, install_options=None, \
+             global_options=None, user=None, cwd=None, pre_releases=False, cert=None, \
+             env_vars=None, use_vt=False, trusted_host=None, no_cache_dir=False, cache_dir=None, \
+             no_binary=None, extra_args=None, **kwargs"
         ),
         look: installed,
         watch: None,
@@ -26,7 +28,8 @@ pub(crate) const STATES: &[State] = &[
         name: "pip.removed",
         doc: "A Python package is not installed.",
         parameters: parameters!(
-            "name, requirements=None, bin_env=None, log=None, proxy=None, timeout=None, user=None, cwd=None, use_vt=False"
+            "name, requirements=None, bin_env=None, log=None, proxy=None, timeout=None, user=None, \
+             cwd=None, use_vt=False"
         ),
         look: removed,
         watch: None,
@@ -36,12 +39,20 @@ pub(crate) const STATES: &[State] = &[
 const UNCHANGED: &str = "All specified packages are already installed";
 
 fn installed(host: &Host, args: &Args) -> Looked {
-    let is_named = ["pkgs", "requirements", "editable"].iter().all(|other| args.get(other).is_none());
-    let request = Request::new(Pip::of(host, args)?, specifiers(args, if is_named { "name" } else { "pkgs" })?, args)?;
+    let is_named =
+        ["pkgs", "requirements", "editable"].iter().all(|other| args.get(other).is_none());
+    let request = Request::new(
+        Pip::of(host, args)?,
+        specifiers(args, if is_named { "name" } else { "pkgs" })?,
+        args,
+    )?;
     let foreseen = request.foresee(host)?;
     let names = request.names()?;
-    let forced =
-        if args.flag("force_reinstall", false)? { foreseen.clone().unwrap_or(names.clone()) } else { Vec::new() };
+    let forced = if args.flag("force_reinstall", false)? {
+        foreseen.clone().unwrap_or(names.clone())
+    } else {
+        Vec::new()
+    };
     let act = move |host: &HostMut| {
         let [came, _] = request.install(host)?;
         let came = if came.is_empty() { forced } else { came };
@@ -56,7 +67,10 @@ fn installed(host: &Host, args: &Args) -> Looked {
             let comment = format!("Python package(s) set to be installed: {}", coming.join(", "));
             Found::differs(StateResult::new(comment, changes(&coming)), act)
         }
-        None => Found::unknown(StateResult::new(format!("pip will process {}", names.join(", ")), changes(&names)), act),
+        None => Found::unknown(
+            StateResult::new(format!("pip will process {}", names.join(", ")), changes(&names)),
+            act,
+        ),
     }
 }
 
@@ -71,12 +85,15 @@ fn removed(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted("Package is not installed.");
     }
     let changes = json!({&name: "Removed"});
-    Found::differs(StateResult::new(format!("Package {name} is set to be removed"), changes.clone()), move |host| {
-        let said = uninstall(host, std::slice::from_ref(&name), &args)?.checked()?;
-        // pip leaves a package outside its environment alone, and calls that a success.
-        if version_of(&Pip::of(host, &args)?.installed(host)?, &name).is_some() {
-            return Ok(StateResult::unchanged(said).failed());
-        }
-        Ok(StateResult::new("Package was successfully removed.", changes))
-    })
+    Found::differs(
+        StateResult::new(format!("Package {name} is set to be removed"), changes.clone()),
+        move |host| {
+            let said = uninstall(host, std::slice::from_ref(&name), &args)?.checked()?;
+            // pip leaves a package outside its environment alone, and calls that a success.
+            if version_of(&Pip::of(host, &args)?.installed(host)?, &name).is_some() {
+                return Ok(StateResult::unchanged(said).failed());
+            }
+            Ok(StateResult::new("Package was successfully removed.", changes))
+        },
+    )
 }

@@ -1,19 +1,24 @@
-//! `virtualenv.managed`: made by `virtualenv` where the host has it, otherwise by Python's own `venv`.
+//! `virtualenv.managed`: made by `virtualenv` where the host has it, otherwise by Python's own
+//! `venv`.
 
 use super::Pip;
 use super::requirements::{Request, specifiers};
-use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters};
+use crate::{
+    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State,
+    StateResult, parameters,
+};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[State {
     name: "virtualenv.managed",
     doc: "A virtual environment exists, and has the packages of requirements and pip_pkgs.",
     parameters: parameters!(
-        "name, venv_bin=None, requirements=None, system_site_packages=False, distribute=False, use_wheel=False, \
-         clear=False, python=None, extra_search_dir=None, never_download=None, prompt=None, user=None, cwd=None, \
-         index_url=None, extra_index_url=None, pre_releases=False, no_deps=False, pip_download_cache=None, \
-         pip_exists_action=None, pip_ignore_installed=False, proxy=None, use_vt=False, env_vars=None, \
-         no_use_wheel=False, pip_upgrade=False, pip_pkgs=None, pip_no_cache_dir=False, pip_cache_dir=None, \
+        "name, venv_bin=None, requirements=None, system_site_packages=False, distribute=False, \
+         use_wheel=False, clear=False, python=None, extra_search_dir=None, never_download=None, \
+         prompt=None, user=None, cwd=None, index_url=None, extra_index_url=None, \
+         pre_releases=False, no_deps=False, pip_download_cache=None, pip_exists_action=None, \
+         pip_ignore_installed=False, proxy=None, use_vt=False, env_vars=None, no_use_wheel=False, \
+         pip_upgrade=False, pip_pkgs=None, pip_no_cache_dir=False, pip_cache_dir=None, \
          no_binary=None, **kwargs"
     ),
     look: managed,
@@ -26,21 +31,33 @@ fn managed(host: &Host, args: &Args) -> Looked {
         return Err(ArgumentError(format!("the environment {name} needs an absolute path")).into());
     }
     let python = format!("{name}/bin/python");
-    let request = Request::new(Pip::new(host, Some(python.clone()), args)?, specifiers(args, "pip_pkgs")?, args)?;
+    let request = Request::new(
+        Pip::new(host, Some(python.clone()), args)?,
+        specifiers(args, "pip_pkgs")?,
+        args,
+    )?;
     // The script comes last: without it, a run was killed halfway.
     let exists = host.is_file(&python) && host.is_file(format!("{name}/bin/activate"));
     let clears = exists && args.flag("clear", false)?;
     let creation = (!exists || clears).then(|| creation(host, &name, clears, args)).transpose()?;
     let installs = !request.names()?.is_empty();
-    let foreseen = if creation.is_none() && installs { request.foresee(host)? } else { Some(request.names()?) };
+    let foreseen = if creation.is_none() && installs {
+        request.foresee(host)?
+    } else {
+        Some(request.names()?)
+    };
     let (verb, done) = match (exists, clears) {
         (false, _) => ("created", "Created new virtualenv"),
         (true, true) => ("cleared", "Cleared existing virtualenv"),
-        (true, false) if foreseen.as_ref().is_some_and(Vec::is_empty) => return Found::as_wanted("virtualenv exists"),
+        (true, false) if foreseen.as_ref().is_some_and(Vec::is_empty) => {
+            return Found::as_wanted("virtualenv exists");
+        }
         (true, false) => ("updated", "virtualenv exists"),
     };
-    let foretold =
-        StateResult::new(format!("Virtualenv {name} is set to be {verb}"), json!({"packages": {"new": foreseen}}));
+    let foretold = StateResult::new(
+        format!("Virtualenv {name} is set to be {verb}"),
+        json!({"packages": {"new": foreseen}}),
+    );
     let version = Program::new(python).arg("--version").runas(args.filled_line("user")?);
     let act = move |host: &HostMut| {
         let mut changes = json!({});
@@ -49,8 +66,12 @@ fn managed(host: &Host, args: &Args) -> Looked {
             changes["new"] = json!(host.output(&version)?);
         }
         match installs.then(|| request.install(host)) {
-            Some(Err(failure)) => return Ok(StateResult::new(format!("{done}\n{failure}"), changes).failed()),
-            Some(Ok([new, old])) if new != old => changes["packages"] = json!({"new": new, "old": old}),
+            Some(Err(failure)) => {
+                return Ok(StateResult::new(format!("{done}\n{failure}"), changes).failed());
+            }
+            Some(Ok([new, old])) if new != old => {
+                changes["packages"] = json!({"new": new, "old": old})
+            }
             Some(Ok(_)) | None => {}
         }
         Ok(StateResult::new(done, changes))
@@ -63,12 +84,19 @@ fn creation(host: &Host, dir: &str, clears: bool, args: &Args) -> Result<Program
         Some(named) => (!matches!(named.as_str(), "venv" | "pyvenv")).then(|| Program::new(named)),
         None => host.has_tool("virtualenv").then(|| host.tool("virtualenv")),
     };
-    let program = match virtualenv {
-        Some(virtualenv) => virtualenv
-            .args(args.options(&[("python", "--python"), ("extra_search_dir", "--extra-search-dir")])?)
-            .args(args.switches(&[("never_download", "--never-download")])?),
-        None => args.filled_line("python")?.map_or_else(|| host.tool("python3"), Program::new).args(["-m", "venv"]),
-    };
+    let program =
+        match virtualenv {
+            Some(virtualenv) => virtualenv
+                .args(args.options(&[
+                    ("python", "--python"),
+                    ("extra_search_dir", "--extra-search-dir"),
+                ])?)
+                .args(args.switches(&[("never_download", "--never-download")])?),
+            None => args
+                .filled_line("python")?
+                .map_or_else(|| host.tool("python3"), Program::new)
+                .args(["-m", "venv"]),
+        };
     Ok(program
         .args(args.switches(&[("system_site_packages", "--system-site-packages")])?)
         .args(args.options(&[("prompt", "--prompt")])?)

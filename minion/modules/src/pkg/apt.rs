@@ -1,7 +1,8 @@
 //! apt and dpkg.
 //!
-//! **Invariants.** Nothing asks a question. A transaction waits `lock_timeout` seconds for another package manager, and first
-//! finishes what an interrupted one has left. A name is never taken for a regular expression.
+//! **Invariants.** Nothing asks a question. A transaction waits `lock_timeout` seconds for another
+//! package manager, and first finishes what an interrupted one has left. A name is never taken for
+//! a regular expression.
 
 use super::inventory;
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
@@ -15,8 +16,7 @@ use std::time::Duration;
 /// Long enough for the daily run of unattended-upgrades, short enough for an operator who waits.
 const LOCK_TIMEOUT_S: u32 = 120;
 
-const INVENTORY_FORMAT: &str =
-    r"${Package}:${Architecture}\t${Version}\t${db:Status-Want}\t${db:Status-Status}\t${Provides}\n";
+const INVENTORY_FORMAT: &str = r"${Package}:${Architecture}\t${Version}\t${db:Status-Want}\t${db:Status-Status}\t${Provides}\n";
 
 const INSTALL_SWITCHES: &[(&str, &str)] = &[
     ("skip_verify", "--allow-unauthenticated"),
@@ -38,25 +38,32 @@ impl Provider for Apt {
     }
 
     fn normalize<'a>(&self, host: &Host, name: &'a str) -> &'a str {
-        let is_native = |arch: &str| matches!(arch, "all" | "") || host.grain("osarch") == Some(arch);
+        let is_native =
+            |arch: &str| matches!(arch, "all" | "") || host.grain("osarch") == Some(arch);
         name.split_once(':').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
     }
 
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
         let mut inventory = Inventory::default();
-        for line in host.output(&host.tool("dpkg-query --show --showformat").arg(INVENTORY_FORMAT))?.lines() {
+        for line in
+            host.output(&host.tool("dpkg-query --show --showformat").arg(INVENTORY_FORMAT))?.lines()
+        {
             let mut fields = line.split('\t');
-            let [name, version, selection, status, provides] = [(); 5].map(|()| fields.next().unwrap_or_default());
+            let [name, version, selection, status, provides] =
+                [(); 5].map(|()| fields.next().unwrap_or_default());
             let name = self.normalize(host, name);
             if selection == "hold" {
                 inventory.held.insert(name.into());
             }
-            inventory.half_unpacked.extend(((selection, status) == ("install", "half-installed")).then(|| name.into()));
+            inventory.half_unpacked.extend(
+                ((selection, status) == ("install", "half-installed")).then(|| name.into()),
+            );
             let list = match status {
                 "not-installed" => continue,
                 "config-files" => &mut inventory.residual,
                 "installed" | "triggers-pending" | "triggers-awaited" => {
-                    let provided = provides.split(',').filter_map(|item| item.split_whitespace().next());
+                    let provided =
+                        provides.split(',').filter_map(|item| item.split_whitespace().next());
                     inventory.provided.extend(provided.map(Into::into));
                     &mut inventory.installed
                 }
@@ -69,11 +76,13 @@ impl Provider for Apt {
 
     fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError> {
         let now_s = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed();
-        let age_s = host.metadata("/var/lib/apt/lists")?.map_or(i64::MAX, |lists| now_s - lists.mtime());
+        let age_s =
+            host.metadata("/var/lib/apt/lists")?.map_or(i64::MAX, |lists| now_s - lists.mtime());
         if (0..args.integer("cache_valid_time")?.unwrap_or(0)).contains(&age_s) {
             return Ok(Map::new().into());
         }
-        let update = host.tool("apt-get -q update").args(args.switches(&[("failhard", "--error-on=any")])?);
+        let update =
+            host.tool("apt-get -q update").args(args.switches(&[("failhard", "--error-on=any")])?);
         let index = |line: &str| {
             let (verb, index) = line.split_once(' ')?;
             let fetched = match verb.split_once(':')?.0 {
@@ -87,7 +96,12 @@ impl Provider for Apt {
         Ok(when_unlocked(host, &update, args)?.checked()?.lines().filter_map(index).collect())
     }
 
-    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, FunctionError> {
+    fn offers(
+        &self,
+        host: &Host,
+        names: &[String],
+        args: &Args,
+    ) -> Result<BTreeMap<String, Offer>, FunctionError> {
         let policy = host.tool("apt-cache -q -o APT::Cmd::Pattern-Only=true policy");
         let mut offers: Vec<(String, Offer)> = Vec::new();
         for line in host.output(&policy.args(args.options(RELEASE)?).args(names))?.lines() {
@@ -97,7 +111,9 @@ impl Provider for Apt {
                 (["Candidate:", version], Some((_, offer))) => offer.candidate = (*version).into(),
                 (["Installed:", _], _) => {}
                 (["***", version, priority] | [version, priority], Some((_, offer))) => {
-                    offer.versions.extend(priority.parse::<i32>().is_ok().then(|| (*version).into()));
+                    offer
+                        .versions
+                        .extend(priority.parse::<i32>().is_ok().then(|| (*version).into()));
                 }
                 _ => {}
             }
@@ -105,8 +121,16 @@ impl Provider for Apt {
         Ok(offers.into_iter().filter(|(_, offer)| offer.candidate != "(none)").collect())
     }
 
-    fn upgrades(&self, host: &Host, dist_upgrade: bool, args: &Args) -> Result<Versions, FunctionError> {
-        let simulation = host.tool("apt-get --simulate").args(args.options(RELEASE)?).arg(upgrade_verb(dist_upgrade));
+    fn upgrades(
+        &self,
+        host: &Host,
+        dist_upgrade: bool,
+        args: &Args,
+    ) -> Result<Versions, FunctionError> {
+        let simulation = host
+            .tool("apt-get --simulate")
+            .args(args.options(RELEASE)?)
+            .arg(upgrade_verb(dist_upgrade));
         let upgrade = |line: &str| {
             let (name, rest) = line.strip_prefix("Conf ")?.split_once(" (")?;
             Some((name.to_owned(), rest.split(' ').next()?.to_owned()))
@@ -134,7 +158,8 @@ impl Provider for Apt {
 
     fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
         let altered = Altered::parse(&host.output(&host.tool("dpkg --verify").arg(name))?);
-        // To dpkg a configuration file is the administrator's: installing again would not restore it.
+        // To dpkg a configuration file is the administrator's: installing again would not restore
+        // it.
         Ok(altered.into_iter().filter(|file| file.kind != Some('c')).collect())
     }
 
@@ -145,13 +170,28 @@ impl Provider for Apt {
     fn removals(&self, host: &Host, names: &[String]) -> Result<Vec<String>, FunctionError> {
         // If apt objects, the act says so.
         let plan = host.query(&host.tool("apt-get --simulate remove").args(names))?.stdout;
-        Ok(names.iter().cloned().chain(removed_in(&plan).filter(|name| !names.contains(name))).collect())
+        Ok(names
+            .iter()
+            .cloned()
+            .chain(removed_in(&plan).filter(|name| !names.contains(name)))
+            .collect())
     }
 
-    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), FunctionError> {
+    fn install(
+        &self,
+        host: &HostMut,
+        items: &[Item],
+        again: bool,
+        args: &Args,
+    ) -> Result<(), FunctionError> {
         if let Some(url) = args.filled_line("debconf")? {
             let answers = host.fetch(&url, args.saltenv())?;
-            host.run(&host.tool("debconf-set-selections").path_arg("", answers.path(), Access::Open))?.checked()?;
+            host.run(&host.tool("debconf-set-selections").path_arg(
+                "",
+                answers.path(),
+                Access::Open,
+            ))?
+            .checked()?;
         }
         let is_pinned = items.iter().any(|item| !matches!(item, Item::Named(_)));
         let install = installer(host, args)?
@@ -161,21 +201,40 @@ impl Provider for Apt {
         transact(host, install.args(items.iter().map(|item| item.word('='))), args)
     }
 
-    fn remove(&self, host: &HostMut, names: &[String], purge: bool, args: &Args) -> Result<(), FunctionError> {
-        transact(host, host.tool("apt-get -q -y").arg(if purge { "purge" } else { "remove" }).args(names), args)
+    fn remove(
+        &self,
+        host: &HostMut,
+        names: &[String],
+        purge: bool,
+        args: &Args,
+    ) -> Result<(), FunctionError> {
+        transact(
+            host,
+            host.tool("apt-get -q -y").arg(if purge { "purge" } else { "remove" }).args(names),
+            args,
+        )
     }
 
     fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
-        transact(host, installer(host, args)?.arg(upgrade_verb(args.flag("dist_upgrade", false)?)), args)
+        transact(
+            host,
+            installer(host, args)?.arg(upgrade_verb(args.flag("dist_upgrade", false)?)),
+            args,
+        )
     }
 
     fn hold(&self, host: &HostMut, names: &[String], held: bool) -> Result<(), FunctionError> {
-        host.run(&host.tool(if held { "apt-mark hold" } else { "apt-mark unhold" }).args(names))?.checked().map(drop)
+        host.run(&host.tool(if held { "apt-mark hold" } else { "apt-mark unhold" }).args(names))?
+            .checked()
+            .map(drop)
     }
 }
 
 fn removed_in(simulation: &str) -> impl Iterator<Item = String> {
-    simulation.lines().filter_map(|line| line.strip_prefix("Remv ")?.split(' ').next()).map(Into::into)
+    simulation
+        .lines()
+        .filter_map(|line| line.strip_prefix("Remv ")?.split(' ').next())
+        .map(Into::into)
 }
 
 fn upgrade_verb(dist_upgrade: bool) -> &'static str {
@@ -183,12 +242,17 @@ fn upgrade_verb(dist_upgrade: bool) -> &'static str {
 }
 
 fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
-    let conflicts: &[&str] = if args.flag("force_conf_new", false)? { &["confnew"] } else { &["confold", "confdef"] };
+    let conflicts: &[&str] =
+        if args.flag("force_conf_new", false)? { &["confnew"] } else { &["confold", "confdef"] };
     let recommends = args.optional_flag("install_recommends")?;
     Ok(host
         .tool("apt-get -q -y -o APT::Cmd::Pattern-Only=true")
         .args(conflicts.iter().map(|choice| format!("-oDPkg::Options::=--force-{choice}")))
-        .args(recommends.map(|wanted| if wanted { "--install-recommends" } else { "--no-install-recommends" }))
+        .args(
+            recommends.map(
+                |wanted| if wanted { "--install-recommends" } else { "--no-install-recommends" },
+            ),
+        )
         .args(args.switches(INSTALL_SWITCHES)?)
         .args(args.options(RELEASE)?))
 }
@@ -201,20 +265,30 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fun
             .env("APT_LISTBUGS_FRONTEND", "none")
             .env("APT_LISTCHANGES_FRONTEND", "none")
             .env("UCF_FORCE_CONFFOLD", "1");
-        let program = variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
+        let program =
+            variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
         host.change(|| when_unlocked(host, &program, args))
     };
     let is_interrupted = || {
-        Ok::<_, FunctionError>(!inventory(host)?.unfinished.is_empty() || !host.children("/var/lib/dpkg/updates")?.is_empty())
+        Ok::<_, FunctionError>(
+            !inventory(host)?.unfinished.is_empty()
+                || !host.children("/var/lib/dpkg/updates")?.is_empty(),
+        )
     };
     if is_interrupted()? {
         // A dpkg that is still at work looks the same: this waits for it.
         run(host.tool("apt-get -q check"))?;
     }
     if is_interrupted()? {
-        // Exit codes do not count here: the transaction reports what is still broken, or removes it.
+        // Exit codes do not count here: the transaction reports what is still broken, or removes
+        // it.
         run(host.tool("dpkg --force-confold --force-confdef --configure --pending"))?;
-        let mend = installer(host, &Args::default())?.args(["--fix-broken", "--no-remove", "--reinstall", "install"]);
+        let mend = installer(host, &Args::default())?.args([
+            "--fix-broken",
+            "--no-remove",
+            "--reinstall",
+            "install",
+        ]);
         run(mend.args(&inventory(host)?.half_unpacked))?;
     }
     let ran = run(transaction.arg("-oDPkg::Use-Pty=false"))?;
@@ -222,19 +296,22 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fun
     Ran { stderr: format!("{}\n{}", ran.stdout, ran.stderr), ..ran }.checked().map(drop)
 }
 
-/// Tries once a second while a lock is taken. apt's own waiting covers neither the indexes nor the downloads.
+/// Tries once a second while a lock is taken. apt's own waiting covers neither the indexes nor the
+/// downloads.
 fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<Ran, FunctionError> {
     let timeout_s = args.integer("lock_timeout")?.unwrap_or(LOCK_TIMEOUT_S);
     let mut waited_s = 0;
     loop {
         let ran = host.query(program)?;
-        let Some(holder) = ran.stderr.lines().find(|line| line.starts_with("E: Could not get lock")) else {
+        let Some(holder) =
+            ran.stderr.lines().find(|line| line.starts_with("E: Could not get lock"))
+        else {
             return Ok(ran);
         };
         if waited_s == timeout_s {
             return Err(FunctionError::Failed(format!(
-                "The package manager is still locked after {timeout_s} s ({holder}): run again when that process has \
-                 ended, or raise lock_timeout"
+                "The package manager is still locked after {timeout_s} s ({holder}): \
+                 run again when that process has ended, or raise lock_timeout"
             )));
         }
         host.sleep(Duration::from_secs(1))?;

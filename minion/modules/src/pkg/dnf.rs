@@ -27,12 +27,20 @@ pub(super) struct Dnf;
 
 impl Dnf {
     /// Names and versions, the oldest version first.
-    fn repoquery(&self, host: &Host, selection: &[String], args: &Args) -> Result<Vec<(String, String)>, FunctionError> {
-        let query = dnf(host, args)?.args(["repoquery", "--queryformat", r"%{name}.%{arch} %{evr}\n"]).args(selection);
+    fn repoquery(
+        &self,
+        host: &Host,
+        selection: &[String],
+        args: &Args,
+    ) -> Result<Vec<(String, String)>, FunctionError> {
+        let query = dnf(host, args)?
+            .args(["repoquery", "--queryformat", r"%{name}.%{arch} %{evr}\n"])
+            .args(selection);
         let output = host.output(&query)?;
         let found = output.lines().filter_map(|line| line.split_once(' '));
-        let mut found: Vec<(String, String)> =
-            found.map(|(name, version)| (self.normalize(host, name).into(), version.into())).collect();
+        let mut found: Vec<(String, String)> = found
+            .map(|(name, version)| (self.normalize(host, name).into(), version.into()))
+            .collect();
         found.sort_by(|(_, left), (_, right)| Scheme::Rpm.compare(left, right, false));
         Ok(found)
     }
@@ -44,17 +52,21 @@ impl Provider for Dnf {
     }
 
     fn normalize<'a>(&self, host: &Host, name: &'a str) -> &'a str {
-        let is_native = |arch: &str| matches!(arch, "noarch" | "(none)") || host.grain("cpuarch") == Some(arch);
+        let is_native =
+            |arch: &str| matches!(arch, "noarch" | "(none)") || host.grain("cpuarch") == Some(arch);
         name.rsplit_once('.').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
     }
 
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
-        let query = host.tool("rpm --query --all --queryformat").arg(r"%{NAME}.%{ARCH} %{EVR}[ %{PROVIDENAME}]\n");
+        let query = host
+            .tool("rpm --query --all --queryformat")
+            .arg(r"%{NAME}.%{ARCH} %{EVR}[ %{PROVIDENAME}]\n");
         let mut inventory = Inventory::default();
         for line in host.output(&query)?.lines() {
             let mut words = line.split(' ');
             let (Some(name), Some(version)) = (words.next(), words.next()) else { continue };
-            let versions = inventory.installed.entry(self.normalize(host, name).into()).or_default();
+            let versions =
+                inventory.installed.entry(self.normalize(host, name).into()).or_default();
             versions.extend([if versions.is_empty() { "" } else { "," }, version]);
             inventory.provided.extend(words.map(Into::into));
         }
@@ -65,7 +77,12 @@ impl Provider for Dnf {
         host.output(&dnf(host, args)?.args(["makecache", "--refresh"])).map(|_| Value::Bool(true))
     }
 
-    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, FunctionError> {
+    fn offers(
+        &self,
+        host: &Host,
+        names: &[String],
+        args: &Args,
+    ) -> Result<BTreeMap<String, Offer>, FunctionError> {
         let mut offers = BTreeMap::<String, Offer>::new();
         for (name, version) in self.repoquery(host, names, args)? {
             let offer = offers.entry(name).or_default();
@@ -88,7 +105,8 @@ impl Provider for Dnf {
     }
 
     fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
-        let found = host.query(&host.tool(r"rpm --query --queryformat %{NAME}\n --file --").arg(path))?;
+        let found =
+            host.query(&host.tool(r"rpm --query --queryformat %{NAME}\n --file --").arg(path))?;
         Ok(found.checked().unwrap_or_default())
     }
 
@@ -97,19 +115,37 @@ impl Provider for Dnf {
     }
 
     fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
-        Ok(Altered::parse(&host.query(&host.tool("rpm --verify --nodeps --noscripts").arg(name))?.stdout))
+        Ok(Altered::parse(
+            &host.query(&host.tool("rpm --verify --nodeps --noscripts").arg(name))?.stdout,
+        ))
     }
 
     fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
-        Ok(self.repoquery(host, &["--unneeded".into()], &Args::default())?.into_iter().map(|(name, _)| name).collect())
+        Ok(self
+            .repoquery(host, &["--unneeded".into()], &Args::default())?
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect())
     }
 
-    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), FunctionError> {
+    fn install(
+        &self,
+        host: &HostMut,
+        items: &[Item],
+        again: bool,
+        args: &Args,
+    ) -> Result<(), FunctionError> {
         let install = dnf(host, args)?.arg(if again { "reinstall" } else { "install" });
         host.run(&install.args(items.iter().map(|item| item.word('-'))))?.checked().map(drop)
     }
 
-    fn remove(&self, host: &HostMut, names: &[String], _: bool, args: &Args) -> Result<(), FunctionError> {
+    fn remove(
+        &self,
+        host: &HostMut,
+        names: &[String],
+        _: bool,
+        args: &Args,
+    ) -> Result<(), FunctionError> {
         host.run(&dnf(host, args)?.arg("remove").args(names))?.checked().map(drop)
     }
 
@@ -119,5 +155,8 @@ impl Provider for Dnf {
 }
 
 fn dnf(host: &Host, args: &Args) -> Result<Program, FunctionError> {
-    Ok(host.tool("dnf --quiet --assumeyes").args(args.options(OPTIONS)?).args(args.switches(SWITCHES)?))
+    Ok(host
+        .tool("dnf --quiet --assumeyes")
+        .args(args.options(OPTIONS)?)
+        .args(args.switches(SWITCHES)?))
 }

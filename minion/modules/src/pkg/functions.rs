@@ -3,9 +3,10 @@
 use super::install::{Installation, names};
 use super::wanted::{Version, Wanted, package_name};
 use super::{
-    hold_change, inventory, newer, observe, offers, provider, refresh, refresh_if, refresh_once, removable, version_of,
+    hold_change, inventory, newer, observe, offers, provider, refresh, refresh_if, refresh_once,
+    removable, version_of,
 };
-use crate::{Args, FunctionError, Function, Host, HostMut, Outcomes, Returned};
+use crate::{Args, Function, FunctionError, Host, HostMut, Outcomes, Returned};
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -33,7 +34,13 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 
 /// Salt answers for one name with the value itself, and for several with a mapping.
 fn one_or_all(answers: Map) -> Outcomes {
-    Ok(answers.values().next().filter(|_| answers.len() == 1).cloned().unwrap_or(Value::Object(answers)).into())
+    Ok(answers
+        .values()
+        .next()
+        .filter(|_| answers.len() == 1)
+        .cloned()
+        .unwrap_or(Value::Object(answers))
+        .into())
 }
 
 fn packages(args: &Args) -> Result<Vec<String>, FunctionError> {
@@ -44,9 +51,10 @@ fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), FunctionError>)
     match observe(host, work)? {
         (changes, Ok(())) => Ok(Value::Object(changes).into()),
         (changes, Err(failure)) if changes.is_empty() => Err(failure),
-        (changes, Err(failure)) => {
-            Ok(Returned { value: json!({"changes": changes, "errors": [failure.to_string()]}), retcode: 1 })
-        }
+        (changes, Err(failure)) => Ok(Returned {
+            value: json!({"changes": changes, "errors": [failure.to_string()]}),
+            retcode: 1,
+        }),
     }
 }
 
@@ -63,20 +71,29 @@ fn version(host: &Host, args: &Args) -> Outcomes {
             answers.insert(name.clone(), json!(version_of(&inventory.installed, name)));
         }
     }
-    if names.concat().contains('*') { Ok(Value::Object(answers).into()) } else { one_or_all(answers) }
+    if names.concat().contains('*') {
+        Ok(Value::Object(answers).into())
+    } else {
+        one_or_all(answers)
+    }
 }
 
 fn version_cmp(host: &Host, args: &Args) -> Outcomes {
     let left = args.required_text("pkg1")?;
     let right = args.required_text("pkg2")?;
-    Ok(json!(provider(host)?.scheme().compare(&left, &right, args.flag("ignore_epoch", false)?) as i8).into())
+    Ok(json!(
+        provider(host)?.scheme().compare(&left, &right, args.flag("ignore_epoch", false)?) as i8
+    )
+    .into())
 }
 
 fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
     let inventory = inventory(host)?;
     let as_list = args.flag("versions_as_list", false)?;
-    let list = if args.flag("removed", false)? { &inventory.residual } else { &inventory.installed };
-    let shown = |versions: &str| if as_list { versions.split(',').collect() } else { json!(versions) };
+    let list =
+        if args.flag("removed", false)? { &inventory.residual } else { &inventory.installed };
+    let shown =
+        |versions: &str| if as_list { versions.split(',').collect() } else { json!(versions) };
     Ok(list.iter().map(|(name, versions)| (name, shown(versions))).collect::<Value>().into())
 }
 
@@ -86,7 +103,9 @@ fn newer_versions(host: &Host, names: &[String], args: &Args) -> Result<Map, Fun
     let inventory = inventory(host)?;
     let scheme = provider(host)?.scheme();
     let answer = |name: &String| {
-        let is_newer = |offered: &&str| inventory.installed.get(name).is_none_or(|have| newer(scheme, offered, have));
+        let is_newer = |offered: &&str| {
+            inventory.installed.get(name).is_none_or(|have| newer(scheme, offered, have))
+        };
         let offered = offers.get(name).map(|offer| offer.candidate.as_str()).filter(is_newer);
         (name.clone(), json!(offered.unwrap_or_default()))
     };
@@ -133,7 +152,9 @@ fn install(host: &HostMut, args: &Args) -> Outcomes {
     let mut wanted = Wanted::read(host, args)?;
     let inventory = inventory(host)?;
     // By hand, installing what is there upgrades it.
-    for package in wanted.iter_mut().filter(|package| inventory.installed.contains_key(&package.name)) {
+    for package in
+        wanted.iter_mut().filter(|package| inventory.installed.contains_key(&package.name))
+    {
         if matches!(package.version, Version::Any) {
             package.version = Version::Latest;
         }
@@ -149,7 +170,9 @@ fn remove(host: &HostMut, args: &Args, purge: bool) -> Outcomes {
 }
 
 fn remove_all(host: &HostMut, names: &[String], purge: bool, args: &Args) -> Outcomes {
-    transaction(host, || if names.is_empty() { Ok(()) } else { provider(host)?.remove(host, names, purge, args) })
+    transaction(host, || {
+        if names.is_empty() { Ok(()) } else { provider(host)?.remove(host, names, purge, args) }
+    })
 }
 
 fn autoremove(host: &HostMut, args: &Args) -> Outcomes {

@@ -4,11 +4,12 @@
 //!   states, functions ─▶ wanted ─▶ install ─▶ Provider: apt | dnf | pacman, by the grain os_family
 //! ```
 //!
-//! **Invariants.** The package database is read once, and again only after a change. Changes are the difference of two readings,
-//! also where the package manager failed halfway. A run refreshes the indexes once, when it first needs them.
+//! **Invariants.** The package database is read once, and again only after a change. Changes are
+//! the difference of two readings, also where the package manager failed halfway. A run refreshes
+//! the indexes once, when it first needs them.
 //!
-//! **Caveat.** The indexes count as a cache, not as the host's state: a look that needs the latest version refreshes them, as Salt's
-//! `test=True` does.
+//! **Caveat.** The indexes count as a cache, not as the host's state: a look that needs the latest
+//! version refreshes them, as Salt's `test=True` does.
 
 mod apt;
 mod dnf;
@@ -44,7 +45,8 @@ fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
         "RedHat" => Ok(&dnf::Dnf),
         "Arch" => Ok(&pacman::Pacman),
         other => Err(FunctionError::Failed(format!(
-            "There is no package provider for the os_family {other:?}, only for Debian, RedHat and Arch: use cmd.run"
+            "There is no package provider for the os_family {other:?}, only for Debian, \
+             RedHat and Arch: use cmd.run"
         ))),
     }
 }
@@ -53,7 +55,11 @@ fn inventory(host: &Host) -> Result<Rc<Inventory>, FunctionError> {
     host.cached(|| provider(host)?.inventory(host))
 }
 
-fn offers(host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, FunctionError> {
+fn offers(
+    host: &Host,
+    names: &[String],
+    args: &Args,
+) -> Result<BTreeMap<String, Offer>, FunctionError> {
     if names.is_empty() { Ok(BTreeMap::new()) } else { provider(host)?.offers(host, names, args) }
 }
 
@@ -83,7 +89,9 @@ fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, Funct
     let mut found = Vec::new();
     for Wanted { name, version } in wanted {
         let residual = inventory.residual.get(&name).filter(|_| purge);
-        let Some(have) = inventory.installed.get(&name).or(inventory.unfinished.get(&name)).or(residual) else {
+        let Some(have) =
+            inventory.installed.get(&name).or(inventory.unfinished.get(&name)).or(residual)
+        else {
             continue;
         };
         let Version::Within(constraint) = version else {
@@ -92,20 +100,28 @@ fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, Funct
         };
         // Of several kernels, only those go that were meant.
         let meant = have.split(',').filter(|version| constraint.allows(scheme, version, false));
-        found.extend(meant.map(|version| if version == have { name.clone() } else { format!("{name}-{version}") }));
+        found.extend(meant.map(|version| {
+            if version == have { name.clone() } else { format!("{name}-{version}") }
+        }));
     }
     found.sort();
     Ok(found)
 }
 
 /// Does `work`, and returns the packages that changed, with the outcome of the work.
-fn observe(host: &Host, work: impl FnOnce() -> Result<(), FunctionError>) -> Result<(Map, Result<(), FunctionError>), FunctionError> {
+fn observe(
+    host: &Host,
+    work: impl FnOnce() -> Result<(), FunctionError>,
+) -> Result<(Map, Result<(), FunctionError>), FunctionError> {
     let before = inventory(host)?;
     let outcome = work();
     let after = inventory(host)?;
     let mut changes = difference(&before.installed, &after.installed);
-    for (old, new) in [(&before.residual, &after.residual), (&before.unfinished, &after.unfinished)] {
-        for (name, change) in difference(old, new).into_iter().filter(|(_, change)| change["new"] == "") {
+    for (old, new) in [(&before.residual, &after.residual), (&before.unfinished, &after.unfinished)]
+    {
+        for (name, change) in
+            difference(old, new).into_iter().filter(|(_, change)| change["new"] == "")
+        {
             changes.entry(name).or_insert(change);
         }
     }
@@ -114,7 +130,11 @@ fn observe(host: &Host, work: impl FnOnce() -> Result<(), FunctionError>) -> Res
 
 fn difference(old: &Versions, new: &Versions) -> Map {
     let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
-    changed.map(|name| (name.clone(), json!({"old": version_of(old, name), "new": version_of(new, name)}))).collect()
+    changed
+        .map(|name| {
+            (name.clone(), json!({"old": version_of(old, name), "new": version_of(new, name)}))
+        })
+        .collect()
 }
 
 /// Salt's answer for a package that is not there is an empty text.
@@ -123,5 +143,9 @@ fn version_of<'a>(versions: &'a Versions, name: &str) -> &'a str {
 }
 
 fn hold_change(held: bool) -> Value {
-    if held { json!({"old": "install", "new": "hold"}) } else { json!({"old": "hold", "new": "install"}) }
+    if held {
+        json!({"old": "install", "new": "hold"})
+    } else {
+        json!({"old": "hold", "new": "install"})
+    }
 }

@@ -24,7 +24,8 @@ impl Provider for Pacman {
                 "Name" => name = value,
                 "Version" => drop(inventory.installed.insert(name.into(), value.into())),
                 "Provides" if value != "None" => {
-                    let provided = value.split_whitespace().filter_map(|item| item.split('=').next());
+                    let provided =
+                        value.split_whitespace().filter_map(|item| item.split('=').next());
                     inventory.provided.extend(provided.map(Into::into));
                 }
                 _ => {}
@@ -37,7 +38,12 @@ impl Provider for Pacman {
         host.output(&host.tool("pacman --sync --refresh")).map(|_| Value::Bool(true))
     }
 
-    fn offers(&self, host: &Host, names: &[String], _: &Args) -> Result<BTreeMap<String, Offer>, FunctionError> {
+    fn offers(
+        &self,
+        host: &Host,
+        names: &[String],
+        _: &Args,
+    ) -> Result<BTreeMap<String, Offer>, FunctionError> {
         let mut offers = BTreeMap::new();
         for line in host.output(&host.tool("pacman --sync --list"))?.lines() {
             if let [_, name, version, ..] = line.split(' ').collect::<Vec<_>>()[..]
@@ -56,7 +62,10 @@ impl Provider for Pacman {
             [name, _, "->", version] => Some((name.to_owned(), version.to_owned())),
             _ => None,
         };
-        Ok(list(host, &host.tool("pacman --query --upgrades"))?.lines().filter_map(upgrade).collect())
+        Ok(list(host, &host.tool("pacman --query --upgrades"))?
+            .lines()
+            .filter_map(upgrade)
+            .collect())
     }
 
     fn suffix(&self) -> &'static str {
@@ -64,7 +73,11 @@ impl Provider for Pacman {
     }
 
     fn version_in(&self, host: &Host, file: &str) -> Result<String, FunctionError> {
-        Ok(host.output(&host.tool("pacman --query --file").arg(file))?.rsplit(' ').take(1).collect())
+        Ok(host
+            .output(&host.tool("pacman --query --file").arg(file))?
+            .rsplit(' ')
+            .take(1)
+            .collect())
     }
 
     fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
@@ -80,20 +93,39 @@ impl Provider for Pacman {
     }
 
     fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
-        Ok(list(host, &host.tool("pacman --query --quiet --deps --unrequired"))?.lines().map(Into::into).collect())
+        Ok(list(host, &host.tool("pacman --query --quiet --deps --unrequired"))?
+            .lines()
+            .map(Into::into)
+            .collect())
     }
 
-    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), FunctionError> {
+    fn install(
+        &self,
+        host: &HostMut,
+        items: &[Item],
+        again: bool,
+        args: &Args,
+    ) -> Result<(), FunctionError> {
         let pacman = match items {
             [Item::File(_), ..] => host.tool("pacman --noconfirm --upgrade"),
-            _ => host.tool("pacman --noconfirm --sync").args(args.switches(&[("sysupgrade", "--sysupgrade")])?),
+            _ => host
+                .tool("pacman --noconfirm --sync")
+                .args(args.switches(&[("sysupgrade", "--sysupgrade")])?),
         };
         let pacman = pacman.args(args.switches(&[("downloadonly", "--downloadonly")])?);
-        let install = pacman.args((!again).then_some("--needed")).args(items.iter().map(|item| item.word('=')));
+        let install = pacman
+            .args((!again).then_some("--needed"))
+            .args(items.iter().map(|item| item.word('=')));
         host.run(&install)?.checked().map(drop)
     }
 
-    fn remove(&self, host: &HostMut, names: &[String], purge: bool, _: &Args) -> Result<(), FunctionError> {
+    fn remove(
+        &self,
+        host: &HostMut,
+        names: &[String],
+        purge: bool,
+        _: &Args,
+    ) -> Result<(), FunctionError> {
         let remove = host.tool("pacman --noconfirm --remove").args(purge.then_some("--recursive"));
         host.run(&remove.args(names))?.checked().map(drop)
     }

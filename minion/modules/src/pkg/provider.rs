@@ -11,7 +11,8 @@ pub(super) type Versions = BTreeMap<String, String>;
 /// What the package database holds.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
-    /// Completely installed. Several versions of one package, as of a kernel, are separated by commas.
+    /// Completely installed. Several versions of one package, as of a kernel, are separated by
+    /// commas.
     pub(super) installed: Versions,
     /// Left half installed or half removed.
     pub(super) unfinished: Versions,
@@ -61,13 +62,17 @@ impl Altered {
     pub(super) fn parse(output: &str) -> Vec<Self> {
         let file = |line: &str| {
             let (marks, path) = line.split_at(line.find('/')?);
-            Some(Self { path: path.into(), kind: marks.split_whitespace().nth(1).and_then(|kind| kind.parse().ok()) })
+            Some(Self {
+                path: path.into(),
+                kind: marks.split_whitespace().nth(1).and_then(|kind| kind.parse().ok()),
+            })
         };
         output.lines().filter_map(file).collect()
     }
 }
 
-/// A package manager. Names have been checked; from `args` each one reads the options that it knows.
+/// A package manager. Names have been checked; from `args` each one reads the options that it
+/// knows.
 pub(super) trait Provider {
     fn scheme(&self) -> Scheme;
 
@@ -82,10 +87,20 @@ pub(super) trait Provider {
     fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError>;
 
     /// The offers for those of `names`, at least one, that a repository has.
-    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, FunctionError>;
+    fn offers(
+        &self,
+        host: &Host,
+        names: &[String],
+        args: &Args,
+    ) -> Result<BTreeMap<String, Offer>, FunctionError>;
 
     /// What [`Provider::upgrade`] would install.
-    fn upgrades(&self, host: &Host, dist_upgrade: bool, args: &Args) -> Result<Versions, FunctionError>;
+    fn upgrades(
+        &self,
+        host: &Host,
+        dist_upgrade: bool,
+        args: &Args,
+    ) -> Result<Versions, FunctionError>;
 
     /// How the name of a package file has to end.
     fn suffix(&self) -> &'static str;
@@ -110,14 +125,28 @@ pub(super) trait Provider {
     }
 
     /// Installs in one transaction; with `again`, packages that are there already.
-    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), FunctionError>;
+    fn install(
+        &self,
+        host: &HostMut,
+        items: &[Item],
+        again: bool,
+        args: &Args,
+    ) -> Result<(), FunctionError>;
 
-    fn remove(&self, host: &HostMut, names: &[String], purge: bool, args: &Args) -> Result<(), FunctionError>;
+    fn remove(
+        &self,
+        host: &HostMut,
+        names: &[String],
+        purge: bool,
+        args: &Args,
+    ) -> Result<(), FunctionError>;
 
     fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError>;
 
     fn hold(&self, _: &HostMut, names: &[String], _held: bool) -> Result<(), FunctionError> {
         let names = names.join(", ");
-        Err(FunctionError::Failed(format!("Only apt can hold packages: exclude {names} in the package manager's settings")))
+        Err(FunctionError::Failed(format!(
+            "Only apt can hold packages: exclude {names} in the package manager's settings"
+        )))
     }
 }

@@ -3,24 +3,29 @@
 use super::install::{Installation, names, refresh_for};
 use super::provider::Item;
 use super::wanted::{Version, Wanted};
-use super::{hold_change, inventory, observe, provider, refresh_if, refresh_once, removable, version_of};
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, StateResult, State, parameters};
+use super::{
+    hold_change, inventory, observe, provider, refresh_if, refresh_once, removable, version_of,
+};
+use crate::{Args, Found, FunctionError, Host, HostMut, Looked, State, StateResult, parameters};
 use saltern_wire::catalog::Parameter;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-const REMOVAL: &[Parameter] =
-    parameters!("name, version=None, pkgs=None, normalize=True, ignore_epoch=None, lock_timeout=120, **kwargs");
+const REMOVAL: &[Parameter] = parameters!(
+    "name, version=None, pkgs=None, normalize=True, ignore_epoch=None, lock_timeout=120, **kwargs"
+);
 
 pub(crate) const STATES: &[State] = &[
     State {
         name: "pkg.installed",
         doc: "Packages are installed. A version may be exact, `1.2*`, `>=1.2,<2` or `latest`.",
         parameters: parameters!(
-            "name, version=None, refresh=None, fromrepo=None, skip_verify=False, skip_suggestions=False, pkgs=None, \
-             sources=None, allow_updates=False, pkg_verify=False, normalize=True, ignore_epoch=None, reinstall=False, \
-             update_holds=False, hold=None, install_recommends=None, only_upgrade=False, debconf=None, \
-             cache_valid_time=0, lock_timeout=120, resolve_capabilities=False, **kwargs"
+            "name, version=None, refresh=None, fromrepo=None, skip_verify=False, \
+             skip_suggestions=False, pkgs=None, sources=None, allow_updates=False, \
+             pkg_verify=False, normalize=True, ignore_epoch=None, reinstall=False, \
+             update_holds=False, hold=None, install_recommends=None, only_upgrade=False, \
+             debconf=None, cache_valid_time=0, lock_timeout=120, resolve_capabilities=False, \
+             **kwargs"
         ),
         look: installed,
         watch: Some(installed),
@@ -30,7 +35,8 @@ pub(crate) const STATES: &[State] = &[
         doc: "Packages are installed in the latest version that the repositories have.",
         parameters: parameters!(
             "name, refresh=None, fromrepo=None, skip_verify=False, pkgs=None, watch_flags=True, \
-             install_recommends=None, only_upgrade=False, cache_valid_time=0, lock_timeout=120, **kwargs"
+             install_recommends=None, only_upgrade=False, cache_valid_time=0, lock_timeout=120, \
+             **kwargs"
         ),
         look: latest,
         watch: Some(latest),
@@ -52,7 +58,9 @@ pub(crate) const STATES: &[State] = &[
     State {
         name: "pkg.uptodate",
         doc: "No installed package, or none of pkgs, can be upgraded.",
-        parameters: parameters!("name, refresh=False, pkgs=None, dist_upgrade=False, lock_timeout=120, **kwargs"),
+        parameters: parameters!(
+            "name, refresh=False, pkgs=None, dist_upgrade=False, lock_timeout=120, **kwargs"
+        ),
         look: uptodate,
         watch: Some(uptodate),
     },
@@ -67,9 +75,15 @@ fn installed(host: &Host, args: &Args) -> Looked {
     let mut plan = Installation::plan(host, &wanted, args)?;
     let inventory = inventory(host)?;
     let hold = args.optional_flag("hold")?;
-    let real = plan.present.iter().chain(&plan.again).filter(|package| inventory.installed.contains_key(&package.name));
-    let toggled =
-        names(real.chain(&plan.missing).filter(|package| hold == Some(!inventory.held.contains(&package.name))));
+    let real = plan
+        .present
+        .iter()
+        .chain(&plan.again)
+        .filter(|package| inventory.installed.contains_key(&package.name));
+    let toggled = names(
+        real.chain(&plan.missing)
+            .filter(|package| hold == Some(!inventory.held.contains(&package.name))),
+    );
     if !plan.is_needed() && toggled.is_empty() {
         let is_pinned = wanted.iter().any(|package| matches!(package.version, Version::Within(_)));
         let versions = if is_pinned { " and are at the desired version" } else { "" };
@@ -80,7 +94,10 @@ fn installed(host: &Host, args: &Args) -> Looked {
         sentences(&[
             (&format!("{verb} installed/updated"), listed(&plan.missing)),
             (&format!("{verb} reinstalled"), listed(&plan.again)),
-            (&format!("{verb} {}", if held { "held" } else { "no longer held" }), toggled.join(", ")),
+            (
+                &format!("{verb} {}", if held { "held" } else { "no longer held" }),
+                toggled.join(", "),
+            ),
             ("were already installed", listed(&plan.present)),
         ])
     };
@@ -89,8 +106,13 @@ fn installed(host: &Host, args: &Args) -> Looked {
     let args = args.clone();
     let done = comment("were");
     Found::differs(StateResult::new(comment("would be"), foretold.clone()), move |host| {
-        let toggle =
-            |now: bool| if now && !toggled.is_empty() { provider(host)?.hold(host, &toggled, held) } else { Ok(()) };
+        let toggle = |now: bool| {
+            if now && !toggled.is_empty() {
+                provider(host)?.hold(host, &toggled, held)
+            } else {
+                Ok(())
+            }
+        };
         let mut report = transaction(host, done, || {
             if plan.is_needed() && !is_refreshed {
                 refresh_once(host, &args)?;
@@ -112,7 +134,8 @@ fn installed(host: &Host, args: &Args) -> Looked {
 fn latest(host: &Host, args: &Args) -> Looked {
     args.refuse("sources", "only a repository knows what is latest")?;
     let wanted = Wanted::read(host, args)?.into_iter();
-    let wanted: Vec<Wanted> = wanted.map(|package| Wanted { version: Version::Latest, ..package }).collect();
+    let wanted: Vec<Wanted> =
+        wanted.map(|package| Wanted { version: Version::Latest, ..package }).collect();
     refresh_for(host, &wanted, args)?;
     let mut plan = Installation::plan(host, &wanted, args)?;
     if plan.missing.is_empty() {
@@ -123,7 +146,12 @@ fn latest(host: &Host, args: &Args) -> Looked {
         });
     }
     let [foretold, done] = ["would be installed/upgraded", "were successfully installed/upgraded"]
-        .map(|what| sentences(&[(what, listed(&plan.missing)), ("were already up-to-date", listed(&plan.present))]));
+        .map(|what| {
+            sentences(&[
+                (what, listed(&plan.missing)),
+                ("were already up-to-date", listed(&plan.present)),
+            ])
+        });
     let args = args.clone();
     Found::differs(StateResult::new(foretold, foretell(host, &plan)?), move |host| {
         transaction(host, done, || plan.carry_out(host, &args))
@@ -141,7 +169,8 @@ fn removed(host: &Host, args: &Args, purge: bool) -> Looked {
         return Found::as_wanted(absent);
     }
     let going = provider(host)?.removals(host, &names)?;
-    let changes: Map = going.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
+    let changes: Map =
+        going.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
     let comment = format!("The following packages will be {verb}: {}.", going.join(", "));
     let args = args.clone();
     Found::differs(StateResult::new(comment, changes), move |host| {
@@ -160,33 +189,49 @@ fn uptodate(host: &Host, args: &Args) -> Looked {
     if upgrades.is_empty() {
         return Found::as_wanted("System is already up-to-date");
     }
-    let change = |name: &str, new: &str| json!({"old": version_of(&inventory.installed, name), "new": new});
-    let changes: Map = upgrades.iter().map(|(name, new)| (name.clone(), change(name, new))).collect();
+    let change =
+        |name: &str, new: &str| json!({"old": version_of(&inventory.installed, name), "new": new});
+    let changes: Map =
+        upgrades.iter().map(|(name, new)| (name.clone(), change(name, new))).collect();
     Found::differs(StateResult::new("System update will be performed", changes), move |host| {
-        let items: Vec<Item> = upgrades.into_iter().map(|(name, version)| Item::Version(name, version)).collect();
+        let items: Vec<Item> =
+            upgrades.into_iter().map(|(name, version)| Item::Version(name, version)).collect();
         let provider = provider(host)?;
         transaction(host, "Upgrade ran successfully".into(), || {
-            if only.is_empty() { provider.upgrade(host, &args) } else { provider.install(host, &items, false, &args) }
+            if only.is_empty() {
+                provider.upgrade(host, &args)
+            } else {
+                provider.install(host, &items, false, &args)
+            }
         })
     })
 }
 
 /// The report of `work`. It has the packages that changed also if the work failed.
-fn transaction(host: &HostMut, done: String, work: impl FnOnce() -> Result<(), FunctionError>) -> Result<StateResult, FunctionError> {
+fn transaction(
+    host: &HostMut,
+    done: String,
+    work: impl FnOnce() -> Result<(), FunctionError>,
+) -> Result<StateResult, FunctionError> {
     match observe(host, work)? {
         (changes, Ok(())) => Ok(StateResult::new(done, changes)),
-        (changes, Err(FunctionError::Failed(reason))) => Ok(StateResult::new(reason, changes).failed()),
+        (changes, Err(FunctionError::Failed(reason))) => {
+            Ok(StateResult::new(reason, changes).failed())
+        }
         (_, Err(failure @ FunctionError::Arguments(_))) => Err(failure),
     }
 }
 
 fn foretell(host: &Host, plan: &Installation) -> Result<Map, FunctionError> {
     let inventory = inventory(host)?;
-    let change =
-        |name: &str, new: &str| (name.to_owned(), json!({"old": version_of(&inventory.installed, name), "new": new}));
+    let change = |name: &str, new: &str| {
+        (name.to_owned(), json!({"old": version_of(&inventory.installed, name), "new": new}))
+    };
     let latest = |name: &str| plan.latest.get(name).map_or("installed", |offer| &offer.candidate);
     let missing = plan.missing.iter().map(|package| change(&package.name, latest(&package.name)));
-    Ok(missing.chain(plan.again.iter().map(|package| change(&package.name, "reinstalled"))).collect())
+    Ok(missing
+        .chain(plan.again.iter().map(|package| change(&package.name, "reinstalled")))
+        .collect())
 }
 
 fn listed(packages: &[Wanted]) -> String {
@@ -196,5 +241,8 @@ fn listed(packages: &[Wanted]) -> String {
 /// A line for each list that is not empty.
 fn sentences(lists: &[(&str, String)]) -> String {
     let lists = lists.iter().filter(|(_, list)| !list.is_empty());
-    lists.map(|(what, list)| format!("The following packages {what}: {list}")).collect::<Vec<_>>().join("\n")
+    lists
+        .map(|(what, list)| format!("The following packages {what}: {list}"))
+        .collect::<Vec<_>>()
+        .join("\n")
 }

@@ -23,8 +23,12 @@ impl Scheme {
         let epoch = if ignore_epoch { Ordering::Equal } else { numbers(left_epoch, right_epoch) };
         epoch.then_with(|| match self {
             Self::Debian => debian(left, right).then_with(|| debian(left_release, right_release)),
-            Self::Rpm | Self::Pacman if left_release.is_empty() || right_release.is_empty() => self.rpm(left, right),
-            Self::Rpm | Self::Pacman => self.rpm(left, right).then_with(|| self.rpm(left_release, right_release)),
+            Self::Rpm | Self::Pacman if left_release.is_empty() || right_release.is_empty() => {
+                self.rpm(left, right)
+            }
+            Self::Rpm | Self::Pacman => {
+                self.rpm(left, right).then_with(|| self.rpm(left_release, right_release))
+            }
         })
     }
 
@@ -46,7 +50,11 @@ impl Scheme {
                 _ => {
                     let letters = take(&mut text, |c| c.is_ascii_alphabetic());
                     let is_candidate = self == Self::Pacman && separator.is_empty();
-                    if is_candidate { Segment::Candidate(letters) } else { Segment::Letters(letters) }
+                    if is_candidate {
+                        Segment::Candidate(letters)
+                    } else {
+                        Segment::Letters(letters)
+                    }
                 }
             });
         }
@@ -98,7 +106,8 @@ fn debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
     let mut order = Ordering::Equal;
     while order.is_eq() && !(left.is_empty() && right.is_empty()) {
         let [one, other] = [&mut left, &mut right].map(|text| {
-            let signs: Vec<i32> = take(text, |c| !c.is_ascii_digit()).bytes().map(weight).chain([0]).collect();
+            let signs: Vec<i32> =
+                take(text, |c| !c.is_ascii_digit()).bytes().map(weight).chain([0]).collect();
             (signs, number(take(text, |c| c.is_ascii_digit())))
         });
         order = one.cmp(&other);
@@ -131,11 +140,17 @@ pub(super) struct Constraint {
 impl Constraint {
     pub(super) fn parse(written: &str, ignore_epoch: Option<bool>) -> Result<Self, ArgumentError> {
         let condition = |text: &str| {
-            let found = OPERATORS.iter().find_map(|(sign, accepts)| Some((*accepts, text.strip_prefix(sign)?)));
+            let found = OPERATORS
+                .iter()
+                .find_map(|(sign, accepts)| Some((*accepts, text.strip_prefix(sign)?)));
             let (accepts, version) = found.unwrap_or((Ordering::is_eq, text));
             Ok((accepts, word("a version", version.trim(), ".+-_:~^*")?))
         };
-        let conditions = written.split(',').map(str::trim).map(condition).collect::<Result<_, ArgumentError>>()?;
+        let conditions = written
+            .split(',')
+            .map(str::trim)
+            .map(condition)
+            .collect::<Result<_, ArgumentError>>()?;
         Ok(Self { written: written.into(), conditions, ignore_epoch })
     }
 
@@ -144,10 +159,14 @@ impl Constraint {
         let or_newer = or_newer && !self.written.contains(['<', '>', '!', ',']);
         self.conditions.iter().all(|(accepts, bound)| {
             let ignore_epoch = self.ignore_epoch.unwrap_or(!bound.contains(':'));
-            let [bound, version] = [bound.as_str(), version]
-                .map(|text| text.split_once(':').filter(|_| ignore_epoch).map_or(text, |(_, rest)| rest));
-            let order =
-                if Glob::new(bound).matches(version) { Ordering::Equal } else { scheme.compare(version, bound, false) };
+            let [bound, version] = [bound.as_str(), version].map(|text| {
+                text.split_once(':').filter(|_| ignore_epoch).map_or(text, |(_, rest)| rest)
+            });
+            let order = if Glob::new(bound).matches(version) {
+                Ordering::Equal
+            } else {
+                scheme.compare(version, bound, false)
+            };
             accepts(order) || (or_newer && order.is_gt())
         })
     }

@@ -35,16 +35,23 @@ impl Wanted {
             args.list("pkgs").iter().map(pair).collect::<Result<_, _>>()?
         } else {
             let version = args.filled_text("version")?.unwrap_or_default();
-            args.required_text("name")?.split(',').map(|name| (name.trim().into(), version.clone())).collect()
+            args.required_text("name")?
+                .split(',')
+                .map(|name| (name.trim().into(), version.clone()))
+                .collect()
         };
         let wanted = |(name, version): (String, String)| {
             let version = match version.as_str() {
                 _ if is_files => Version::File(version),
                 "" => Version::Any,
                 "latest" => Version::Latest,
-                _ => Version::Within(Constraint::parse(&version, args.optional_flag("ignore_epoch")?)?),
+                _ => Version::Within(Constraint::parse(
+                    &version,
+                    args.optional_flag("ignore_epoch")?,
+                )?),
             };
-            let name = if args.flag("normalize", true)? { provider.normalize(host, &name) } else { &name };
+            let name =
+                if args.flag("normalize", true)? { provider.normalize(host, &name) } else { &name };
             Ok(Self { name: package_name(name)?, version })
         };
         pairs.into_iter().map(wanted).collect()
@@ -53,15 +60,25 @@ impl Wanted {
 
 impl fmt::Display for Wanted {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Version::Within(Constraint { written, .. }) = &self.version else { return out.write_str(&self.name) };
-        write!(out, "{}{}{written}", self.name, if written.starts_with(['<', '>', '=', '!']) { "" } else { "=" })
+        let Version::Within(Constraint { written, .. }) = &self.version else {
+            return out.write_str(&self.name);
+        };
+        write!(
+            out,
+            "{}{}{written}",
+            self.name,
+            if written.starts_with(['<', '>', '=', '!']) { "" } else { "=" }
+        )
     }
 }
 
-/// Refuses what a package manager would read as more than a name: a path, a pattern, or apt's `name-`, which removes.
+/// Refuses what a package manager would read as more than a name: a path, a pattern, or apt's
+/// `name-`, which removes.
 pub(super) fn package_name(name: &str) -> Result<String, ArgumentError> {
     if name.starts_with('.') || ["-", ".deb", ".rpm"].iter().any(|end| name.ends_with(end)) {
-        return Err(ArgumentError(format!("{name:?} is no name of a package: files belong into sources")));
+        return Err(ArgumentError(format!(
+            "{name:?} is no name of a package: files belong into sources"
+        )));
     }
     word("a package", name, ".+-_:@()")
 }
@@ -70,9 +87,13 @@ pub(super) fn package_name(name: &str) -> Result<String, ArgumentError> {
 fn pair(item: &Value) -> Result<(String, String), ArgumentError> {
     let entry = item.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next());
     match (item, entry) {
-        (Value::String(name), _) | (_, Some((name, Value::Null))) => Ok((name.clone(), String::new())),
+        (Value::String(name), _) | (_, Some((name, Value::Null))) => {
+            Ok((name.clone(), String::new()))
+        }
         (_, Some((name, Value::String(version)))) => Ok((name.clone(), version.clone())),
         (_, Some((name, Value::Number(version)))) => Ok((name.clone(), version.to_string())),
-        _ => Err(ArgumentError(format!("an item of pkgs is a name or `name: version`, not {item}"))),
+        _ => {
+            Err(ArgumentError(format!("an item of pkgs is a name or `name: version`, not {item}")))
+        }
     }
 }

@@ -3,12 +3,17 @@
 use super::psql::{Clause, Object, alterations, clauses, identifier, literal};
 use saltern_host::{Args, Host, Looked};
 
-const EXTENSION: &str = "SELECT nspname AS schema, extversion AS ext_version FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace WHERE extname";
+const EXTENSION: &str = "SELECT nspname AS schema, extversion AS ext_version FROM pg_extension \
+                         JOIN pg_namespace n ON n.oid = extnamespace WHERE extname";
 
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    const CREATION: [Clause; 3] =
-        [("schema", "SCHEMA", identifier), ("ext_version", "VERSION", literal), ("from_version", "FROM", literal)];
-    const CHANGE: [Clause; 2] = [("schema", "SET SCHEMA", identifier), ("ext_version", "UPDATE TO", literal)];
+    const CREATION: [Clause; 3] = [
+        ("schema", "SCHEMA", identifier),
+        ("ext_version", "VERSION", literal),
+        ("from_version", "FROM", literal),
+    ];
+    const CHANGE: [Clause; 2] =
+        [("schema", "SET SCHEMA", identifier), ("ext_version", "UPDATE TO", literal)];
     let extension = Object::new(host, args, "Extension")?;
     let create = extension.statement("CREATE", &clauses(args, &CREATION)?);
     let Some(row) = extension.find(host, EXTENSION)? else { return extension.create(create) };
@@ -19,6 +24,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["cascade", "restrict"])?;
     let extension = Object::new(host, args, "Extension")?;
-    let sql = extension.statement("DROP", if args.flag("cascade", false)? { "CASCADE" } else { "RESTRICT" });
+    let sql = extension
+        .statement("DROP", if args.flag("cascade", false)? { "CASCADE" } else { "RESTRICT" });
     extension.remove(host, EXTENSION, sql)
 }

@@ -15,7 +15,10 @@ use saltern_host::{State, parameters};
 /// The parameters of a state, and those that say how to reach the server.
 macro_rules! connected {
     ($own:literal) => {
-        parameters!(concat!($own, ", user=None, db_user=None, db_password=None, db_host=None, db_port=None"))
+        parameters!(concat!(
+            $own,
+            ", user=None, db_user=None, db_password=None, db_host=None, db_port=None"
+        ))
     };
 }
 
@@ -31,8 +34,8 @@ pub const STATES: &[State] = &[
         "postgres_database.present",
         "A database exists, with this owner and tablespace.",
         connected!(
-            "name, tablespace=None, encoding=None, lc_collate=None, lc_ctype=None, owner=None, owner_recurse=False, \
-             template=None, maintenance_db=None"
+            "name, tablespace=None, encoding=None, lc_collate=None, lc_ctype=None, owner=None, \
+             owner_recurse=False, template=None, maintenance_db=None"
         ),
         database::present,
     ),
@@ -45,20 +48,27 @@ pub const STATES: &[State] = &[
     server_state!(
         "postgres_extension.present",
         "The database maintenance_db has this extension.",
-        connected!("name, if_not_exists=None, schema=None, ext_version=None, from_version=None, maintenance_db=None"),
+        connected!(
+            "name, if_not_exists=None, schema=None, ext_version=None, from_version=None, \
+             maintenance_db=None"
+        ),
         extension::present,
     ),
     server_state!(
         "postgres_privileges.absent",
         "A role lacks these privileges on an object, or is no member of a group.",
-        connected!("name, object_name, object_type, privileges=None, prepend='public', maintenance_db=None"),
+        connected!(
+            "name, object_name, object_type, privileges=None, prepend='public', \
+             maintenance_db=None"
+        ),
         privileges::absent,
     ),
     server_state!(
         "postgres_privileges.present",
         "A role has these privileges on an object, or is a member of a group.",
         connected!(
-            "name, object_name, object_type, privileges=None, grant_option=None, prepend='public', maintenance_db=None"
+            "name, object_name, object_type, privileges=None, grant_option=None, prepend='public', \
+             maintenance_db=None"
         ),
         privileges::present,
     ),
@@ -86,14 +96,19 @@ pub const STATES: &[State] = &[
         connected!("name, directory, options=None, owner=None, maintenance_db=None"),
         tablespace::present,
     ),
-    server_state!("postgres_user.absent", "There is no such role.", connected!("name, maintenance_db=None"), user::absent,),
+    server_state!(
+        "postgres_user.absent",
+        "There is no such role.",
+        connected!("name, maintenance_db=None"),
+        user::absent,
+    ),
     server_state!(
         "postgres_user.present",
         "A role exists, with these attributes and this password.",
         connected!(
-            "name, createdb=None, createroles=None, encrypted=None, superuser=None, replication=None, inherit=None, \
-             login=None, password=None, default_password=None, refresh_password=None, valid_until=None, groups=None, \
-             maintenance_db=None"
+            "name, createdb=None, createroles=None, encrypted=None, superuser=None, \
+             replication=None, inherit=None, login=None, password=None, default_password=None, \
+             refresh_password=None, valid_until=None, groups=None, maintenance_db=None"
         ),
         user::present,
     ),

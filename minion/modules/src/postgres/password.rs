@@ -1,4 +1,5 @@
-//! Passwords as PostgreSQL stores them: MD5 with the role's name, or SCRAM-SHA-256 (RFC 5802, RFC 7677).
+//! Passwords as PostgreSQL stores them: MD5 with the role's name, or SCRAM-SHA-256 (RFC 5802, RFC
+//! 7677).
 //!
 //! **Invariant.** They are hashed here, so neither the server nor its log sees one in clear.
 
@@ -18,14 +19,20 @@ const ITERATIONS_MAX: u32 = 1_000_000;
 pub(super) struct Password<'a> {
     role: &'a str,
     given: String,
-    /// `None` if the state leaves the method open: then either will do, and a new hash is MD5, as in Salt.
+    /// `None` if the state leaves the method open: then either will do, and a new hash is MD5, as
+    /// in Salt.
     is_scram: Option<bool>,
 }
 
 impl<'a> Password<'a> {
-    pub(super) fn read(args: &Args, argument: &str, role: &'a str) -> Result<Option<Self>, ArgumentError> {
-        let is_scram =
-            args.choice("encrypted", &["scram-sha-256", "md5", "true"])?.map(|method| method == "scram-sha-256");
+    pub(super) fn read(
+        args: &Args,
+        argument: &str,
+        role: &'a str,
+    ) -> Result<Option<Self>, ArgumentError> {
+        let is_scram = args
+            .choice("encrypted", &["scram-sha-256", "md5", "true"])?
+            .map(|method| method == "scram-sha-256");
         Ok(args.filled_line(argument)?.map(|given| Self { role, given, is_scram }))
     }
 
@@ -34,7 +41,9 @@ impl<'a> Password<'a> {
             return stored == self.given;
         }
         match scram_parameters(stored) {
-            Some((iterations, salt)) => self.is_scram != Some(false) && self.scram(iterations, &salt) == stored,
+            Some((iterations, salt)) => {
+                self.is_scram != Some(false) && self.scram(iterations, &salt) == stored
+            }
             None => self.is_scram != Some(true) && self.md5() == stored,
         }
     }
@@ -44,8 +53,12 @@ impl<'a> Password<'a> {
             return self.given.clone();
         }
         // A salt has to be unique, not secret.
-        let salt =
-            Sha256::digest(format!("{} {} {}", host.context.id, host.context.clock.wall_unix_micros(), self.role));
+        let salt = Sha256::digest(format!(
+            "{} {} {}",
+            host.context.id,
+            host.context.clock.wall_unix_micros(),
+            self.role
+        ));
         if self.is_scram == Some(true) { self.scram(ITERATIONS, &salt[..16]) } else { self.md5() }
     }
 
@@ -64,13 +77,17 @@ impl<'a> Password<'a> {
         let salted = pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), salt, iterations);
         let mac = Hmac::<Sha256>::new_from_slice(&salted).expect("HMAC takes any length");
         let key = |name: &str| mac.clone().chain_update(name).finalize().into_bytes();
-        let [stored, server] =
-            [Sha256::digest(key("Client Key")), key("Server Key")].map(|key| BASE64_STANDARD.encode(key));
+        let [stored, server] = [Sha256::digest(key("Client Key")), key("Server Key")]
+            .map(|key| BASE64_STANDARD.encode(key));
         format!("{SCRAM}{iterations}:{}${stored}:{server}", BASE64_STANDARD.encode(salt))
     }
 }
 
 fn scram_parameters(stored: &str) -> Option<(u32, Vec<u8>)> {
     let (iterations, salt) = stored.strip_prefix(SCRAM)?.split('$').next()?.split_once(':')?;
-    iterations.parse().ok().filter(|count| *count <= ITERATIONS_MAX).zip(BASE64_STANDARD.decode(salt).ok())
+    iterations
+        .parse()
+        .ok()
+        .filter(|count| *count <= ITERATIONS_MAX)
+        .zip(BASE64_STANDARD.decode(salt).ok())
 }

@@ -1,10 +1,13 @@
 //! Questions and statements for the server.
 //!
-//! **Invariants.** Names and values enter SQL through [`identifier`] and [`literal`] only. A question runs in a read-only transaction,
-//! and sees no function or operator that the owner of a database has defined.
+//! **Invariants.** Names and values enter SQL through [`identifier`] and [`literal`] only. A
+//! question runs in a read-only transaction, and sees no function or operator that the owner of a
+//! database has defined.
 
 use saltern_host::host::cannot;
-use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, python};
+use saltern_host::{
+    Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, python,
+};
 use serde_json::{Value, json};
 
 /// Arguments, the settings that stand in for them, and libpq's variables.
@@ -17,8 +20,8 @@ const CONNECTION: [(&str, &str, &str); 5] = [
 ];
 
 /// A terse error does not quote its statement, which may hold the hash of a password.
-const OPTIONS: &str =
-    "--no-psqlrc --no-password --no-align --tuples-only --quiet --set=ON_ERROR_STOP=1 --set=VERBOSITY=terse";
+const OPTIONS: &str = "--no-psqlrc --no-password --no-align --tuples-only --quiet \
+                       --set=ON_ERROR_STOP=1 --set=VERBOSITY=terse";
 
 /// The way to one database.
 #[derive(Clone)]
@@ -39,9 +42,14 @@ impl Psql {
             is_local &= argument != "db_host" || value.starts_with('/');
             program = program.env(variable, value);
         }
-        let timeout =
-            Args::default().with("postgres.timeout", setting("postgres.timeout")?).seconds("postgres.timeout")?;
-        Ok(Self(program.timeout(timeout).runas(args.filled_line("user")?.or(is_local.then(|| "postgres".into())))))
+        let timeout = Args::default()
+            .with("postgres.timeout", setting("postgres.timeout")?)
+            .seconds("postgres.timeout")?;
+        Ok(Self(
+            program
+                .timeout(timeout)
+                .runas(args.filled_line("user")?.or(is_local.then(|| "postgres".into()))),
+        ))
     }
 
     /// The way to another database of the same server.
@@ -52,9 +60,11 @@ impl Psql {
     /// The rows of a query, as mappings.
     pub(super) fn rows(&self, host: &Host, query: &str) -> Result<Vec<Value>, FunctionError> {
         let sql = format!(
-            "BEGIN READ ONLY; SET LOCAL search_path = pg_catalog; SELECT coalesce(json_agg(q), '[]') FROM ({query}) q; END;"
+            "BEGIN READ ONLY; SET LOCAL search_path = pg_catalog; \
+             SELECT coalesce(json_agg(q), '[]') FROM ({query}) q; END;"
         );
-        serde_json::from_str(&host.output(&self.0.clone().stdin(sql))?).map_err(cannot("understand", "psql"))
+        serde_json::from_str(&host.output(&self.0.clone().stdin(sql))?)
+            .map_err(cannot("understand", "psql"))
     }
 
     pub(super) fn row(&self, host: &Host, query: &str) -> Result<Option<Value>, FunctionError> {
@@ -104,14 +114,19 @@ impl Object {
     /// Runs `sql` if [`Object::find`] finds it.
     pub(super) fn remove(self, host: &Host, query: &str, sql: String) -> Looked {
         if self.find(host, query)?.is_none() {
-            return Found::as_wanted(format!("{} {} is not present, so it cannot be removed", self.kind, self.name));
+            return Found::as_wanted(format!(
+                "{} {} is not present, so it cannot be removed",
+                self.kind, self.name
+            ));
         }
         self.change("removed", json!("Absent"), sql)
     }
 
     fn change(self, verb: &str, changes: Value, sql: String) -> Looked {
         let Self { psql, name, kind } = self;
-        Found::to_be(&format!("{kind} {name}"), verb, json!({name: changes}), move |host| psql.execute(host, &sql))
+        Found::to_be(&format!("{kind} {name}"), verb, json!({name: changes}), move |host| {
+            psql.execute(host, &sql)
+        })
     }
 }
 
@@ -121,7 +136,10 @@ pub(super) type Clause = (&'static str, &'static str, fn(&str) -> String);
 /// The clauses for the arguments that are given.
 pub(super) fn clauses(args: &Args, table: &[Clause]) -> Result<String, ArgumentError> {
     let clause = |(argument, words, quote): &Clause| {
-        Ok(args.filled_line(argument)?.map(|value| format!(" {words} {}", quote(&value))).unwrap_or_default())
+        Ok(args
+            .filled_line(argument)?
+            .map(|value| format!(" {words} {}", quote(&value)))
+            .unwrap_or_default())
     };
     table.iter().map(clause).collect()
 }
@@ -153,9 +171,9 @@ pub(super) fn check_fixed(
 ) -> Result<(), ArgumentError> {
     let found = python::text(&row[argument]);
     match args.filled_line(argument)?.filter(|wanted| plain(wanted) != plain(&found)) {
-        Some(wanted) => {
-            Err(ArgumentError(format!("{argument} is {found}, and becomes {wanted} only by a dump and a restore")))
-        }
+        Some(wanted) => Err(ArgumentError(format!(
+            "{argument} is {found}, and becomes {wanted} only by a dump and a restore"
+        ))),
         None => Ok(()),
     }
 }

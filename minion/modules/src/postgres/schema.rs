@@ -13,8 +13,13 @@ fn schema_of(host: &Host, args: &Args) -> Result<Object, FunctionError> {
 /// As in Salt, a schema that exists keeps its owner.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let schema = schema_of(host, args)?;
-    let create = schema.statement("CREATE", &clauses(args, &[("owner", "AUTHORIZATION", identifier)])?);
-    if schema.find(host, SCHEMA)?.is_some() { schema.alter(json!({}), String::new()) } else { schema.create(create) }
+    let create =
+        schema.statement("CREATE", &clauses(args, &[("owner", "AUTHORIZATION", identifier)])?);
+    if schema.find(host, SCHEMA)?.is_some() {
+        schema.alter(json!({}), String::new())
+    } else {
+        schema.create(create)
+    }
 }
 
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {

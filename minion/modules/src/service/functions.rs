@@ -7,12 +7,8 @@ use saltern_wire::target::Glob;
 use serde_json::json;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("service.available", |host, args| {
-        is(host, args, |status| status.available)
-    }),
-    Function::writes("service.disable", |host, args| {
-        act(host, args, Action::Disable)
-    }),
+    Function::reads("service.available", |host, args| is(host, args, |status| status.available)),
+    Function::writes("service.disable", |host, args| act(host, args, Action::Disable)),
     Function::reads("service.disabled", |host, args| {
         is(host, args, |status| status.enabled == Some(false))
     }),
@@ -20,20 +16,14 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("service.enabled", |host, args| {
         is(host, args, |status| status.enabled != Some(false))
     }),
-    Function::writes("service.force_reload", |host, args| {
-        act(host, args, Action::ForceReload)
-    }),
+    Function::writes("service.force_reload", |host, args| act(host, args, Action::ForceReload)),
     Function::reads("service.get_all", |host, _| list(host, Selection::All)),
-    Function::reads("service.get_disabled", |host, _| {
-        list(host, Selection::Disabled)
-    }),
+    Function::reads("service.get_disabled", |host, _| list(host, Selection::Disabled)),
     Function::reads("service.get_enabled", |host, _| list(host, Selection::Enabled)),
     Function::reads("service.get_running", |host, _| list(host, Selection::Running)),
     Function::writes("service.mask", |host, args| mask(host, args, true)),
     Function::reads("service.masked", masked),
-    Function::reads("service.missing", |host, args| {
-        is(host, args, |status| !status.available)
-    }),
+    Function::reads("service.missing", |host, args| is(host, args, |status| !status.available)),
     Function::writes("service.reload", |host, args| act(host, args, Action::Reload)),
     Function::writes("service.restart", |host, args| act(host, args, Action::Restart)),
     Function::reads("service.show", show),
@@ -63,14 +53,20 @@ fn running(host: &Host, args: &Args) -> Outcomes {
     }
     let provider = provider(host)?;
     let glob = Glob::new(&pattern);
-    let is_instance = |name: &str| !(name.ends_with('@') || name.contains("@.") || name.starts_with('-'));
-    let names = provider.list(host, Selection::All)?.into_iter().filter(|name| glob.matches(name) && is_instance(name));
-    let each = names.map(|name| provider.status(host, &name, args).map(|status| (name, status.running)));
+    let is_instance =
+        |name: &str| !(name.ends_with('@') || name.contains("@.") || name.starts_with('-'));
+    let names = provider
+        .list(host, Selection::All)?
+        .into_iter()
+        .filter(|name| glob.matches(name) && is_instance(name));
+    let each =
+        names.map(|name| provider.status(host, &name, args).map(|status| (name, status.running)));
     Ok(each.collect::<Result<Value, _>>()?.into())
 }
 
 fn mask(host: &HostMut, args: &Args, masked: bool) -> Outcomes {
-    systemd::set_masked(host, &name(args)?, masked, args.flag("runtime", false)?).map(|()| json!(true).into())
+    systemd::set_masked(host, &name(args)?, masked, args.flag("runtime", false)?)
+        .map(|()| json!(true).into())
 }
 
 fn masked(host: &Host, args: &Args) -> Outcomes {

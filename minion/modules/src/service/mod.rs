@@ -1,7 +1,8 @@
 //! `service.*`: services of systemd and OpenRC.
 //!
-//! **Invariants.** A name is one service: paths and patterns, which `systemctl` would take, are refused.
-//! systemd reads changed unit files before a service is acted on, and never because of a look.
+//! **Invariants.** A name is one service: paths and patterns, which `systemctl` would take, are
+//! refused. systemd reads changed unit files before a service is acted on, and never because of a
+//! look.
 
 mod functions;
 mod openrc;
@@ -50,7 +51,13 @@ enum Selection {
 trait Provider {
     fn status(&self, host: &Host, name: &str, args: &Args) -> Result<Status, FunctionError>;
     fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, FunctionError>;
-    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), FunctionError>;
+    fn perform(
+        &self,
+        host: &HostMut,
+        name: &str,
+        action: Action,
+        args: &Args,
+    ) -> Result<(), FunctionError>;
 }
 
 fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
@@ -59,7 +66,9 @@ fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
     } else if host.has_systemd() {
         Ok(&systemd::Systemd)
     } else {
-        Err(FunctionError::Failed("Neither systemd nor OpenRC runs this host: start the program with cmd.run".into()))
+        Err(FunctionError::Failed(
+            "Neither systemd nor OpenRC runs this host: start the program with cmd.run".into(),
+        ))
     }
 }
 

@@ -20,8 +20,14 @@ impl Provider for OpenRc {
             None => host.tool("rc-service").args([name, "status"]),
         };
         let code = host.query(&probe)?.retcode;
-        let enabled = !levels.is_empty() && args.items("runlevels")?.iter().all(|level| levels.contains(level));
-        Ok(Status { available: true, running: code == 0, changing: UNSETTLED.contains(&code), enabled: Some(enabled) })
+        let enabled = !levels.is_empty()
+            && args.items("runlevels")?.iter().all(|level| levels.contains(level));
+        Ok(Status {
+            available: true,
+            running: code == 0,
+            changing: UNSETTLED.contains(&code),
+            enabled: Some(enabled),
+        })
     }
 
     fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, FunctionError> {
@@ -32,17 +38,26 @@ impl Provider for OpenRc {
                 Selection::Enabled => !levels.is_empty(),
                 Selection::Disabled => levels.is_empty(),
                 // rc-status leaves out a service that is newer than its cache of dependencies.
-                Selection::Running => host.symlink_metadata(format!("/run/openrc/started/{name}"))?.is_some(),
+                Selection::Running => {
+                    host.symlink_metadata(format!("/run/openrc/started/{name}"))?.is_some()
+                }
             };
             selected.extend(fits.then_some(name));
         }
         Ok(selected)
     }
 
-    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), FunctionError> {
+    fn perform(
+        &self,
+        host: &HostMut,
+        name: &str,
+        action: Action,
+        args: &Args,
+    ) -> Result<(), FunctionError> {
         let service = |verb: &str| host.tool("rc-service").args([name, verb]);
         let named = args.items("runlevels")?;
-        let named: Vec<String> = named.iter().map(|level| word("a runlevel", level, "-_")).collect::<Result<_, _>>()?;
+        let named: Vec<String> =
+            named.iter().map(|level| word("a runlevel", level, "-_")).collect::<Result<_, _>>()?;
         let program = match action {
             // OpenRC declines to start a service that has crashed.
             Action::Start if !self.status(host, name, args)?.changing => service("start"),
@@ -67,5 +82,9 @@ impl Provider for OpenRc {
 fn runlevels(host: &Host) -> Result<BTreeMap<String, Vec<String>>, FunctionError> {
     let output = host.output(&host.tool("rc-update --verbose show"))?;
     let rows = output.lines().filter_map(|line| line.split_once('|'));
-    Ok(rows.map(|(name, levels)| (name.trim().into(), levels.split_whitespace().map(Into::into).collect())).collect())
+    Ok(rows
+        .map(|(name, levels)| {
+            (name.trim().into(), levels.split_whitespace().map(Into::into).collect())
+        })
+        .collect())
 }

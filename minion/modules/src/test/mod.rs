@@ -4,7 +4,7 @@ mod states;
 
 pub(super) use states::STATES;
 
-use super::{Args, Context, FunctionError, Function, Outcomes, Returned};
+use super::{Args, Context, Function, FunctionError, Outcomes, Returned};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -47,15 +47,20 @@ fn version(_: &Context, _: &Args) -> Outcomes {
 }
 
 fn versions_report(context: &Context, _: &Args) -> Outcomes {
-    let line = |grain: &&str| Some(format!("\n{grain:>14}: {}", context.grains.get(*grain)?.as_str()?));
-    let host: String = ["os", "osrelease", "kernel", "kernelrelease", "cpuarch"].iter().filter_map(line).collect();
+    let line =
+        |grain: &&str| Some(format!("\n{grain:>14}: {}", context.grains.get(*grain)?.as_str()?));
+    let host: String =
+        ["os", "osrelease", "kernel", "kernelrelease", "cpuarch"].iter().filter_map(line).collect();
     let version = env!("CARGO_PKG_VERSION");
-    Ok(json!(format!("Saltern Version:\n{:>14}: {version}\n\nSystem Versions:{host}", "Saltern")).into())
+    Ok(json!(format!("Saltern Version:\n{:>14}: {version}\n\nSystem Versions:{host}", "Saltern"))
+        .into())
 }
 
 fn sleep(_: Context, args: Args) -> BoxFuture<'static, Outcomes> {
     async move {
-        let length = args.seconds("length")?.ok_or_else(|| FunctionError::Failed("length is missing".into()))?;
+        let length = args
+            .seconds("length")?
+            .ok_or_else(|| FunctionError::Failed("length is missing".into()))?;
         tokio::time::sleep(length).await;
         Ok(json!(true).into())
     }

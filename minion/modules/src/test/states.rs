@@ -1,30 +1,45 @@
-//! States that touch nothing: to try requisites with, to show a message, to stop a run whose pillar is incomplete.
+//! States that touch nothing: to try requisites with, to show a message, to stop a run whose pillar
+//! is incomplete.
 
-use crate::{Args, ArgumentError, Change, FunctionError, Found, Host, Look, Looked, StateResult, State, parameters, python};
+use crate::{
+    Args, ArgumentError, Change, Found, FunctionError, Host, Look, Looked, State, StateResult,
+    parameters, python,
+};
 use saltern_wire::Value;
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
     State {
         parameters: parameters!(
-            "name, present=None, boolean=None, integer=None, string=None, listing=None, dictionary=None, verbose=False"
+            "name, present=None, boolean=None, integer=None, string=None, listing=None, \
+             dictionary=None, verbose=False"
         ),
-        ..state("test.check_pillar", "Fails unless the pillar has these keys, with these types.", check_pillar)
+        ..state(
+            "test.check_pillar",
+            "Fails unless the pillar has these keys, with these types.",
+            check_pillar,
+        )
     },
     State {
         parameters: parameters!(
-            "name, changes=True, result=True, comment='', warnings=None, allow_test_mode_failure=False"
+            "name, changes=True, result=True, comment='', warnings=None, \
+             allow_test_mode_failure=False"
         ),
         ..state("test.configurable_test_state", "Reports what it is told to.", configurable)
     },
     state("test.fail_with_changes", "Fails and pretends a change.", |_, args| {
         let report = StateResult::new(comment(args, "Failure!"), pretended()).failed();
-        Found::differs(StateResult::new("If we weren't testing, this would be failed with changes", pretended()), |_| {
-            Ok(report)
-        })
+        Found::differs(
+            StateResult::new(
+                "If we weren't testing, this would be failed with changes",
+                pretended(),
+            ),
+            |_| Ok(report),
+        )
     }),
     state("test.fail_without_changes", "Fails.", |_, args| {
-        let foretold = StateResult::unchanged("If we weren't testing, this would be a failure!").failed();
+        let foretold =
+            StateResult::unchanged("If we weren't testing, this would be a failure!").failed();
         pretend(foretold, StateResult::unchanged(comment(args, "Failure!")).failed())
     }),
     state("test.nop", "Does nothing.", |_, _| Found::as_wanted("Success!")),
@@ -36,11 +51,17 @@ pub(crate) const STATES: &[State] = &[
     },
     state("test.succeed_with_changes", "Succeeds and pretends a change.", |_, args| {
         let report = StateResult::new(comment(args, "Success!"), pretended());
-        Found::differs(StateResult::new("If we weren't testing, this would be successful with changes", pretended()), |_| {
-            Ok(report)
-        })
+        Found::differs(
+            StateResult::new(
+                "If we weren't testing, this would be successful with changes",
+                pretended(),
+            ),
+            |_| Ok(report),
+        )
     }),
-    state("test.succeed_without_changes", "Succeeds.", |_, args| Found::as_wanted(comment(args, "Success!"))),
+    state("test.succeed_without_changes", "Succeeds.", |_, args| {
+        Found::as_wanted(comment(args, "Success!"))
+    }),
 ];
 
 const fn state(name: &'static str, doc: &'static str, look: Look) -> State {
@@ -60,7 +81,8 @@ fn pretend(foretold: StateResult, report: StateResult) -> Looked {
 }
 
 fn watch(_: &Host, args: &Args) -> Looked {
-    let changes = json!({"Requisites with changes": args.plumbing("__reqs__").unwrap_or(&json!([]))});
+    let changes =
+        json!({"Requisites with changes": args.plumbing("__reqs__").unwrap_or(&json!([]))});
     let report = StateResult::new(comment(args, "Watch statement fired."), changes);
     let report = StateResult { result: Some(args.flag("result", true)?), ..report };
     pretend(report.clone(), report)
@@ -78,7 +100,10 @@ fn configurable(host: &Host, args: &Args) -> Looked {
     let report = StateResult { result: Some(result), warnings: args.texts("warnings")?, ..report };
     let fails = !result && args.flag("allow_test_mode_failure", false)?;
     let result = if fails { Some(false) } else { (!changes).then_some(true) };
-    pretend(StateResult { result, comment: comment(args, "This is a test"), ..report.clone() }, report)
+    pretend(
+        StateResult { result, comment: comment(args, "This is a test"), ..report.clone() },
+        report,
+    )
 }
 
 fn check_pillar(host: &Host, args: &Args) -> Looked {
@@ -95,7 +120,9 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
     for (argument, kind, fits) in checks {
         for key in args.texts(argument)? {
             match host.tree().pillar(&key, ":")? {
-                value if value.is_null() => failed += &format!("Pillar key \"{key}\" is missing.\n"),
+                value if value.is_null() => {
+                    failed += &format!("Pillar key \"{key}\" is missing.\n")
+                }
                 value if fits(&value) => passed += &format!("- {key} ({kind})\n"),
                 _ => failed += &format!("Pillar key \"{key}\" is not {kind}.\n"),
             }
@@ -105,6 +132,11 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
         return Err(ArgumentError("it names no key to check".into()).into());
     }
     let is_shown = args.flag("verbose", false)? && !passed.is_empty();
-    let passed = if is_shown { format!("Those keys passed the check:\n{passed}") } else { String::new() };
-    if failed.is_empty() { Found::as_wanted(passed) } else { Err(FunctionError::Failed(failed + &passed)) }
+    let passed =
+        if is_shown { format!("Those keys passed the check:\n{passed}") } else { String::new() };
+    if failed.is_empty() {
+        Found::as_wanted(passed)
+    } else {
+        Err(FunctionError::Failed(failed + &passed))
+    }
 }

@@ -23,7 +23,13 @@ impl Clock for Stopped {
 /// The minion `web-1`, without grains.
 pub fn context() -> Context {
     let id = "web-1".parse().expect("an id");
-    Context { id, job: None, grains: Arc::default(), clock: Arc::new(Stopped), output_bytes_max: 1 << 20 }
+    Context {
+        id,
+        job: None,
+        grains: Arc::default(),
+        clock: Arc::new(Stopped),
+        output_bytes_max: 1 << 20,
+    }
 }
 
 /// Set for a test that runs itself again in another process.
@@ -34,11 +40,15 @@ pub fn again(prefix: &str, value: &str) -> Output {
     let program = std::env::current_exe().expect("a program");
     let thread = std::thread::current();
     let mut command = Command::new("sh");
-    command.args(["-c", &format!(r#"{prefix} "$0" --nocapture --exact "$1""#)]).arg(program).args(thread.name());
+    command
+        .args(["-c", &format!(r#"{prefix} "$0" --nocapture --exact "$1""#)])
+        .arg(program)
+        .args(thread.name());
     command.env(INNER, value).output().expect("sh")
 }
 
-/// Whether the current test has mounts of its own. If not, it is run again with them, and has passed there.
+/// Whether the current test has mounts of its own. If not, it is run again with them, and has
+/// passed there.
 pub fn may_mount() -> bool {
     let is_inner = std::env::var_os(INNER).is_some();
     if !is_inner && allows("unshare -Urm mount -t tmpfs none /tmp") {

@@ -1,6 +1,8 @@
-//! Whatever stands in a file that states edit, and whatever a server or a program answers, nothing panics; and an edit comes to rest.
+//! Whatever stands in a file that states edit, and whatever a server or a program answers, nothing
+//! panics; and an edit comes to rest.
 //!
-//! The minion speaks no protocol of a database itself: it reads what `psql`, `mysql` and `curl` print.
+//! The minion speaks no protocol of a database itself: it reads what `psql`, `mysql` and `curl`
+//! print.
 
 use crate::common::context;
 use crate::files::sandbox::Sandbox;
@@ -10,7 +12,8 @@ use saltern_wire::fuzz;
 use serde_json::{Value, json};
 use std::rc::Rc;
 
-/// Applies each state to a file with `bytes`, and says whether all succeeded. After `runs` runs one has nothing more to do.
+/// Applies each state to a file with `bytes`, and says whether all succeeded. After `runs` runs one
+/// has nothing more to do.
 fn edit(host: &Sandbox, file: &str, bytes: &[u8], runs: usize, states: &Value) -> bool {
     std::fs::write(host.real(file), bytes).expect("written");
     states.as_object().expect("a mapping").iter().all(|(state, arguments)| {
@@ -36,11 +39,13 @@ fn fuzz_fstab() {
 
 #[test]
 fn fuzz_crontab() {
-    let script =
-        r#"echo "[ \$3 = -l ] && exec cat $PWD/tab; exec cat > $PWD/tab" > usr/bin/crontab; chmod +x usr/bin/*"#;
+    let script = r#"echo "[ \$3 = -l ] && exec cat $PWD/tab; exec cat > $PWD/tab" > usr/bin/crontab; chmod +x usr/bin/*"#;
     let host = host("Debian", script);
     let states = json!({"cron.present": {"name": "new", "minute": "random", "identifier": "one"}});
-    let orphaned = "# Lines below here are managed by Salt, do not edit\n# SALT_CRON_IDENTIFIER:one\n# SALT_CRON_IDENTIFIER:two\n@daily other\n";
+    let orphaned = "# Lines below here are managed by Salt, do not edit\n\
+                    # SALT_CRON_IDENTIFIER:one\n\
+                    # SALT_CRON_IDENTIFIER:two\n\
+                    @daily other\n";
     assert!(edit(&host, "/tab", orphaned.as_bytes(), 1, &states));
     host.sh("grep -x '@daily other' tab");
     fuzz!("crontab", |bytes: &[u8]| {
@@ -57,7 +62,8 @@ fn fuzz_ini() {
         "ini.options_present": {"name": "/f", "sections": {"top": 2, "main": {"port": 2, "off": "a\nb"}}},
         "ini.sections_absent": {"name": "/f", "sections": ["other"]},
     });
-    // Options lose their indentation, as in Salt. An indented line that is no option then continues a value, until the second run.
+    // Options lose their indentation, as in Salt. An indented line that is no option then continues
+    // a value, until the second run.
     fuzz!("ini", |bytes: &[u8]| edit(&host, "/f", bytes, 2, &states));
 }
 
@@ -90,7 +96,9 @@ fn fuzz_settings() {
 /// The entry that the first line names, and the other lines.
 fn choose<'a>(entries: &'a Value, bytes: &'a [u8]) -> Option<(&'a str, &'a Value, &'a [u8])> {
     let mut entries = entries.as_object()?.iter();
-    entries.find_map(|(name, entry)| Some((name.as_str(), entry, bytes.strip_prefix(format!("{name}\n").as_bytes())?)))
+    entries.find_map(|(name, entry)| {
+        Some((name.as_str(), entry, bytes.strip_prefix(format!("{name}\n").as_bytes())?))
+    })
 }
 
 /// A host whose programs print the next of the prepared answers.
@@ -111,7 +119,11 @@ fn look(sandbox: &Sandbox, state: &str, arguments: &Value, answers: &[u8]) -> bo
     for (turn, answer) in String::from_utf8_lossy(answers).split("\n--\n").enumerate() {
         std::fs::write(sandbox.real(&format!("/answers/{turn}")), answer).expect("written");
     }
-    let report = find_state(state).expect("a state").run(&host, arguments.as_object().expect("a mapping"), true);
+    let report = find_state(state).expect("a state").run(
+        &host,
+        arguments.as_object().expect("a mapping"),
+        true,
+    );
     report.result != Some(false) && report.changes["pending"].is_null()
 }
 
@@ -119,7 +131,8 @@ fn look(sandbox: &Sandbox, state: &str, arguments: &Value, answers: &[u8]) -> bo
 fn answers_to(states: Value) -> impl FnMut(&[u8]) -> bool {
     let host = answering_host();
     move |bytes| {
-        choose(&states, bytes).is_some_and(|(state, arguments, answers)| look(&host, state, arguments, answers))
+        choose(&states, bytes)
+            .is_some_and(|(state, arguments, answers)| look(&host, state, arguments, answers))
     }
 }
 
@@ -158,7 +171,9 @@ fn fuzz_arguments() {
     });
     fuzz!("arguments", |bytes: &[u8]| {
         let Some((state, answers, arguments)) = choose(&states, bytes) else { return false };
-        let Ok(arguments @ Value::Object(_)) = serde_json::from_slice(arguments) else { return false };
+        let Ok(arguments @ Value::Object(_)) = serde_json::from_slice(arguments) else {
+            return false;
+        };
         look(&host, state, &arguments, answers.as_str().expect("a text").as_bytes())
     });
 }

@@ -1,4 +1,5 @@
-//! How one declaration changes another: `extend`, and what is turned into it, the `_in` requisites and `use`.
+//! How one declaration changes another: `extend`, and what is turned into it, the `_in` requisites
+//! and `use`.
 
 use super::high::{Body, Declaration, High, all};
 use super::requisite::{REVERSIBLE, Reference, is_forward};
@@ -11,7 +12,12 @@ type Extensions = IndexMap<String, Declaration>;
 
 impl High {
     /// With `same_module`, an ID is only meant if it has the extension's module already.
-    pub(super) fn extend(&mut self, target: &str, extension: &Declaration, same_module: bool) -> Result<(), Error> {
+    pub(super) fn extend(
+        &mut self,
+        target: &str,
+        extension: &Declaration,
+        same_module: bool,
+    ) -> Result<(), Error> {
         let Some(module) = extension.bodies.keys().next() else { return Ok(()) };
         let found = match self.declarations.get_index_of(target) {
             Some(at) if !same_module => vec![at],
@@ -20,7 +26,8 @@ impl High {
         let [at] = found[..] else {
             let count = found.len();
             return Err(extension.place.refuse(format!(
-                "'{module}: {target}' has to mean one state of this run, and means {count}; is an include missing?"
+                "'{module}: {target}' has to mean one state of this run, and means {count}; \
+                 is an include missing?"
             )));
         };
         if self.excludes_sls(&extension.sls) {
@@ -37,10 +44,9 @@ impl High {
     /// The extensions that `_in` requisites and `use` stand for.
     pub(super) fn implied_extensions(&self) -> Result<Extensions, Vec<Error>> {
         let mut extensions = Extensions::new();
-        let states = self
-            .declarations
-            .iter()
-            .flat_map(|(id, declaration)| declaration.bodies.keys().map(move |module| (id, module)));
+        let states = self.declarations.iter().flat_map(|(id, declaration)| {
+            declaration.bodies.keys().map(move |module| (id, module))
+        });
         all(states.map(|(id, module)| self.imply(id, module, &mut extensions)))?;
         Ok(extensions)
     }
@@ -55,9 +61,13 @@ impl High {
             items.iter().for_each(|item| extended.extend(item));
         };
         for (name, list) in body.arguments() {
-            if let Some(requisite) = name.strip_suffix("_in").filter(|name| REVERSIBLE.contains(name)) {
+            if let Some(requisite) =
+                name.strip_suffix("_in").filter(|name| REVERSIBLE.contains(name))
+            {
                 let others = self.references(&list, &body.place)?;
-                for other in others.iter().filter(|_| !self.excludes_sls(&self.declarations[id].sls)) {
+                for other in
+                    others.iter().filter(|_| !self.excludes_sls(&self.declarations[id].sls))
+                {
                     add(
                         &other.target,
                         &other.module,
@@ -67,7 +77,9 @@ impl High {
             } else if name == "use" || name == "use_in" {
                 for other in self.references(&list, &body.place)? {
                     let found = self.find(&other.module, &other.target);
-                    for (other_id, declaration) in found.into_iter().filter_map(|at| self.declarations.get_index(at)) {
+                    for (other_id, declaration) in
+                        found.into_iter().filter_map(|at| self.declarations.get_index(at))
+                    {
                         let other_body = &declaration.bodies[&other.module];
                         match name.as_str() {
                             "use" => add(id, module, other_body.lend(body)),
@@ -88,7 +100,9 @@ impl High {
             return vec![at];
         }
         let names = |body: &Body| body.arguments().any(|(_, value)| value.as_str() == Some(target));
-        (0..self.declarations.len()).filter(|at| self.declarations[*at].bodies.get(module).is_some_and(names)).collect()
+        (0..self.declarations.len())
+            .filter(|at| self.declarations[*at].bodies.get(module).is_some_and(names))
+            .collect()
     }
 
     /// The states that a requisite from the other side lists, each with its module.
@@ -101,7 +115,10 @@ impl High {
         }
         let select = |wanted: &dyn Fn(&str, &Declaration, &Body) -> bool| -> Vec<Reference> {
             let each = self.declarations.iter().flat_map(|(id, declaration)| {
-                let bodies = declaration.bodies.iter().filter(move |(_, body)| wanted(id, declaration, body));
+                let bodies = declaration
+                    .bodies
+                    .iter()
+                    .filter(move |(_, body)| wanted(id, declaration, body));
                 bodies.map(|(module, _)| Reference { module: module.clone(), target: id.clone() })
             });
             each.collect()
@@ -113,7 +130,8 @@ impl High {
             match reference.module.as_str() {
                 "sls" => earlier = select(&|_, declaration, _| declaration.sls == reference.target),
                 "id" => {
-                    let by_name = select(&|_, _, body| body.argument("name").as_ref() == Some(&item));
+                    let by_name =
+                        select(&|_, _, body| body.argument("name").as_ref() == Some(&item));
                     let by_id = select(&|id, _, _| id == reference.target);
                     let Some(found) = by_id.into_iter().chain(by_name).next() else { continue };
                     earlier.push(found);
@@ -128,7 +146,8 @@ impl High {
 }
 
 impl Body {
-    /// A function or argument replaces the one of its name, a requisite is added to it, anything new goes to the end.
+    /// A function or argument replaces the one of its name, a requisite is added to it, anything
+    /// new goes to the end.
     fn extend(&mut self, item: &Value) {
         let Some((name, value)) = pairs(item).into_iter().next() else {
             if item.as_str().is_some() {
@@ -158,9 +177,13 @@ impl Body {
     /// The arguments that `use` gives to `user`: those that it lacks, but no names and requisites.
     fn lend(&self, user: &Self) -> Vec<Value> {
         let private = |name: &str| {
-            REVERSIBLE.iter().chain(&["name", "names", "use"]).any(|own| *own == name.trim_end_matches("_in"))
+            REVERSIBLE
+                .iter()
+                .chain(&["name", "names", "use"])
+                .any(|own| *own == name.trim_end_matches("_in"))
         };
-        let lent = self.arguments().filter(|(name, _)| !private(name) && user.argument(name).is_none());
+        let lent =
+            self.arguments().filter(|(name, _)| !private(name) && user.argument(name).is_none());
         lent.map(|argument| map_of([argument])).collect()
     }
 }

@@ -51,17 +51,26 @@ impl High {
     /// The states as they are declared, in no order and with no requisite checked.
     pub fn states(&self) -> impl Iterator<Item = State> {
         let states = self.declarations.iter().flat_map(|(id, declaration)| {
-            declaration.bodies.iter().flat_map(move |(module, body)| State::expand(id, declaration, module, body))
+            declaration
+                .bodies
+                .iter()
+                .flat_map(move |(module, body)| State::expand(id, declaration, module, body))
         });
-        states.map(|state| State { reacts: state.reacts || self.reacting.contains(&state.module), ..state })
+        states.map(|state| State {
+            reacts: state.reacts || self.reacting.contains(&state.module),
+            ..state
+        })
     }
 
-    /// Works extensions, requisites from the other side and exclusions into the declarations, and gives those as
-    /// `state.show_highstate` does.
+    /// Works extensions, requisites from the other side and exclusions into the declarations, and
+    /// gives those as `state.show_highstate` does.
     pub fn show(mut self) -> Result<Value, Vec<Error>> {
         self.resolve()?;
         Ok(map_of(self.declarations.iter().map(|(id, declaration)| {
-            let bodies = declaration.bodies.iter().map(|(module, body)| (module.as_str(), list_of(body.items.clone())));
+            let bodies = declaration
+                .bodies
+                .iter()
+                .map(|(module, body)| (module.as_str(), list_of(body.items.clone())));
             (id.as_str(), map_of(bodies.chain(declaration.origin())))
         })))
     }
@@ -76,14 +85,17 @@ impl High {
         let implied = self.implied_extensions()?;
         all(implied.iter().map(|(id, extension)| self.extend(id, extension, true)))?;
         let mut declarations = std::mem::take(&mut self.declarations);
-        let excludes_id = |id: &str| self.exclusions.iter().any(|item| get(item, "id") == Some(id.into()));
-        declarations.retain(|id, declaration| !excludes_id(id) && !self.excludes_sls(&declaration.sls));
+        let excludes_id =
+            |id: &str| self.exclusions.iter().any(|item| get(item, "id") == Some(id.into()));
+        declarations
+            .retain(|id, declaration| !excludes_id(id) && !self.excludes_sls(&declaration.sls));
         self.declarations = declarations;
         Ok(())
     }
 
     pub(super) fn excludes_sls(&self, sls: &str) -> bool {
-        let mut patterns = self.exclusions.iter().map(|item| get(item, "sls").unwrap_or_else(|| item.clone()));
+        let mut patterns =
+            self.exclusions.iter().map(|item| get(item, "sls").unwrap_or_else(|| item.clone()));
         patterns.any(|pattern| pattern.as_str().is_some_and(|pattern| fits(pattern, sls)))
     }
 }
@@ -91,7 +103,10 @@ impl High {
 impl Declaration {
     /// Where it comes from, under Salt's keys.
     pub(super) fn origin(&self) -> Vec<(&str, Value)> {
-        let mut origin = vec![("__sls__", self.sls.as_str().into()), ("__env__", self.environment.as_str().into())];
+        let mut origin = vec![
+            ("__sls__", self.sls.as_str().into()),
+            ("__env__", self.environment.as_str().into()),
+        ];
         if !self.included_from.is_empty() {
             origin.push(("__sls_included_from__", list_of(self.included_from.clone())));
         }
@@ -111,17 +126,22 @@ impl Body {
     fn check(&self, id: &str) -> Result<(), Error> {
         let functions: Vec<&str> = self.items.iter().filter_map(Value::as_str).collect();
         match functions[..] {
-            [] => return Err(self.place.refuse(format!("no function is declared in state '{id}'"))),
+            [] => {
+                return Err(self.place.refuse(format!("no function is declared in state '{id}'")));
+            }
             [_] => {}
             _ => {
                 return Err(self.place.refuse(format!(
-                    "state '{id}' declares the functions {functions:?}; does an argument lack its colon?"
+                    "state '{id}' declares the functions {functions:?}; \
+                     does an argument lack its colon?"
                 )));
             }
         }
         let mut lists = self.arguments().filter(|(name, _)| name == "names" || is_forward(name));
         match lists.find(|(_, value)| value.kind() != ValueKind::Seq) {
-            Some((name, _)) => Err(self.place.refuse(format!("'{name}' in state '{id}' needs to be formed as a list"))),
+            Some((name, _)) => Err(self
+                .place
+                .refuse(format!("'{name}' in state '{id}' needs to be formed as a list"))),
             None => Ok(()),
         }
     }

@@ -78,8 +78,14 @@ impl State {
     }
 
     /// The states of one body: one for each of its `names`.
-    pub(super) fn expand(id: &str, declaration: &Declaration, module: &str, body: &Body) -> Vec<Self> {
-        let head = [("state", module.into()), ("name", id.into())].into_iter().chain(declaration.origin());
+    pub(super) fn expand(
+        id: &str,
+        declaration: &Declaration,
+        module: &str,
+        body: &Body,
+    ) -> Vec<Self> {
+        let head =
+            [("state", module.into()), ("name", id.into())].into_iter().chain(declaration.origin());
         let mut shared: IndexMap<String, Value> =
             head.chain([("__id__", id.into())]).map(|(key, value)| (key.into(), value)).collect();
         let mut names = Vec::new();
@@ -93,10 +99,12 @@ impl State {
         }
         let function = body.items.iter().find_map(Value::as_str).unwrap_or_default();
         let state = |(entry, name_order): (&Value, u32)| {
-            let (name, own) = pairs(entry).into_iter().next().unwrap_or((entry.clone(), Value::UNDEFINED));
+            let (name, own) =
+                pairs(entry).into_iter().next().unwrap_or((entry.clone(), Value::UNDEFINED));
             let mut chunk = shared.clone();
             chunk.insert("name".into(), name);
-            chunk.extend(items(&own).iter().flat_map(pairs).map(|(key, value)| (text(&key), value)));
+            chunk
+                .extend(items(&own).iter().flat_map(pairs).map(|(key, value)| (text(&key), value)));
             chunk.insert("fun".into(), function.into());
             let name = text(&chunk["name"]);
             let sls = declaration.sls.clone();
@@ -126,7 +134,10 @@ impl State {
             if !self.reacts
                 && let Some(watched) = self.chunk.shift_remove(watch)
             {
-                self.chunk.insert(require.into(), list_of([self.list(require), items(&watched)].concat()));
+                self.chunk.insert(
+                    require.into(),
+                    list_of([self.list(require), items(&watched)].concat()),
+                );
             }
         }
     }

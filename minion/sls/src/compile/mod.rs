@@ -5,8 +5,8 @@
 //!   High::compile     extend → check forms → `_in` requisites and `use` → exclude → `names` → requisites → order
 //! ```
 //!
-//! **Invariants.** In a [`Low`] every requisite is resolved, none goes in a circle, and a state stands behind all that it waits
-//! for. Each stage reports all of its errors, not only the first.
+//! **Invariants.** In a [`Low`] every requisite is resolved, none goes in a circle, and a state
+//! stands behind all that it waits for. Each stage reports all of its errors, not only the first.
 
 mod extend;
 mod gather;

@@ -1,4 +1,5 @@
-//! Resolves requisites and sorts states: by requisites first, then by `order`, and a state moves up to its earliest dependent.
+//! Resolves requisites and sorts states: by requisites first, then by `order`, and a state moves up
+//! to its earliest dependent.
 //!
 //! `a: prereq: [b]` makes three steps: a trial of `b`, which only looks, then `a`, then `b`.
 
@@ -21,7 +22,8 @@ type Key = (usize, bool);
 #[derive(Debug, Clone)]
 pub(crate) struct Step {
     pub state: usize,
-    /// It only asks whether the state would change something, for the states that have it as `prereq`.
+    /// It only asks whether the state would change something, for the states that have it as
+    /// `prereq`.
     pub trial: bool,
     /// The states that it waits for.
     pub needs: BTreeSet<(Requisite, usize)>,
@@ -45,9 +47,15 @@ impl Low {
         let steps = graph.sort().map_err(|error| vec![error])?;
         let mut listeners = Vec::new();
         all(steps.iter().map(|step| {
-            listeners.extend(graph.targets(step.state, "listen")?.into_iter().map(|source| (step.state, source)));
-            listeners
-                .extend(graph.targets(step.state, "listen_in")?.into_iter().map(|listener| (listener, step.state)));
+            listeners.extend(
+                graph.targets(step.state, "listen")?.into_iter().map(|source| (step.state, source)),
+            );
+            listeners.extend(
+                graph
+                    .targets(step.state, "listen_in")?
+                    .into_iter()
+                    .map(|listener| (listener, step.state)),
+            );
             Ok(())
         }))?;
         Ok(Self { states: graph.states.into_iter().map(Arc::new).collect(), steps, listeners })
@@ -70,15 +78,20 @@ impl Graph {
     fn new(states: Vec<State>) -> Self {
         let mut graph = Self { cap: 1.0, ..Self::default() };
         for (at, state) in states.iter().enumerate() {
-            let files =
-                state.list("__sls_included_from__").into_iter().map(|sls| text(&sls)).chain([state.sls.clone()]);
+            let files = state
+                .list("__sls_included_from__")
+                .into_iter()
+                .map(|sls| text(&sls))
+                .chain([state.sls.clone()]);
             let names = ["id", &state.module]
                 .into_iter()
                 .flat_map(|module| [(module, state.id.clone()), (module, state.name.clone())]);
             for (module, target) in names.chain(files.map(|sls| ("sls", sls))) {
                 graph.index.entry((module.into(), target)).or_default().push(at);
             }
-            graph.steps.insert((at, false), Step { state: at, trial: false, needs: BTreeSet::new() });
+            graph
+                .steps
+                .insert((at, false), Step { state: at, trial: false, needs: BTreeSet::new() });
             let order = state.chunk.get("order").and_then(Value::as_i64).unwrap_or(0) as f64;
             if order >= graph.cap {
                 graph.cap = order + 100.0;
@@ -92,7 +105,9 @@ impl Graph {
         let state = &self.states[state];
         let mut targets = Vec::new();
         for item in state.list(name) {
-            let Some(Reference { module, target }) = Reference::parse(&item, &state.place)? else { continue };
+            let Some(Reference { module, target }) = Reference::parse(&item, &state.place)? else {
+                continue;
+            };
             let found: Vec<&usize> = if is_pattern(&target) {
                 self.index
                     .iter()
@@ -105,7 +120,8 @@ impl Graph {
             if found.is_empty() && !(module == "sls" && is_pattern(&target)) {
                 let id = &state.id;
                 return Err(state.place.refuse(format!(
-                    "Referenced state does not exist for requisite [{name}: ({module}: {target})] in state [{id}]"
+                    "Referenced state does not exist for requisite [{name}: ({module}: \
+                     {target})] in state [{id}]"
                 )));
             }
             targets.extend(found);
@@ -144,13 +160,17 @@ impl Graph {
     /// Makes a step wait, if there is that step.
     fn link(&mut self, step: Key, requisite: Requisite, target: usize) {
         if self.steps.get_mut(&step).is_some_and(|step| step.needs.insert((requisite, target))) {
-            self.dependents.entry((target, requisite == Requisite::Prereq)).or_default().push((requisite, step));
+            self.dependents
+                .entry((target, requisite == Requisite::Prereq))
+                .or_default()
+                .push((requisite, step));
         }
     }
 
     /// Kahn's algorithm, which takes the lowest rank among the steps that are ready.
     fn sort(&mut self) -> Result<Vec<Step>, Error> {
-        let mut waiting: BTreeMap<Key, usize> = self.steps.iter().map(|(key, step)| (*key, step.needs.len())).collect();
+        let mut waiting: BTreeMap<Key, usize> =
+            self.steps.iter().map(|(key, step)| (*key, step.needs.len())).collect();
         let free = waiting.iter().filter(|(_, needs)| **needs == 0);
         let mut ready: BTreeSet<_> = free.map(|(key, _)| (self.rank(*key), *key)).collect();
         let mut sorted = Vec::new();
@@ -167,8 +187,8 @@ impl Graph {
 
     /// Settles the `order` of a step's state, and gives what the step is sorted by.
     fn rank(&mut self, key: Key) -> ([i64; 2], String, String) {
-        let mut order =
-            self.declared_order(key.0) + f64::from(std::mem::take(&mut self.states[key.0].name_order)) / 10_000.0;
+        let mut order = self.declared_order(key.0)
+            + f64::from(std::mem::take(&mut self.states[key.0].name_order)) / 10_000.0;
         if order < 0.0 {
             order += self.cap + LAST;
         }
@@ -180,7 +200,10 @@ impl Graph {
             }
         }
         let state = &mut self.states[key.0];
-        state.chunk.insert("order".into(), if order.fract() == 0.0 { (order as i64).into() } else { order.into() });
+        state.chunk.insert(
+            "order".into(),
+            if order.fract() == 0.0 { (order as i64).into() } else { order.into() },
+        );
         let label = format!("{}{}{}", state.module, state.name, state.function);
         ([earliest, order].map(|order| (order * 1e6).round() as i64), label, state.tag())
     }
@@ -202,8 +225,17 @@ impl Graph {
             path.push(key);
             key = self.steps[&key].awaited().find(|awaited| self.steps.contains_key(awaited))?;
         }
-        let circle = path.iter().skip_while(|step| **step != key).chain([&key]).map(|(state, _)| &self.states[*state]);
-        let names: Vec<String> = circle.map(|state| format!("'{}' ({})", state.id, state.place)).collect();
-        Some(self.states[key.0].place.refuse(format!("Recursive requisites were found: {}", names.join(" waits for "))))
+        let circle = path
+            .iter()
+            .skip_while(|step| **step != key)
+            .chain([&key])
+            .map(|(state, _)| &self.states[*state]);
+        let names: Vec<String> =
+            circle.map(|state| format!("'{}' ({})", state.id, state.place)).collect();
+        Some(
+            self.states[key.0]
+                .place
+                .refuse(format!("Recursive requisites were found: {}", names.join(" waits for "))),
+        )
     }
 }

@@ -3,7 +3,8 @@
 use crate::data::{Value, pairs, text};
 use crate::error::{Error, Place};
 
-/// Why a state waits for another. The order is Salt's weight, which decides how far a state moves up for its dependents.
+/// Why a state waits for another. The order is Salt's weight, which decides how far a state moves
+/// up for its dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Requisite {
     Onfail,
@@ -37,7 +38,8 @@ pub(super) const REVERSIBLE: [&str; 5] = ["require", "watch", "onfail", "onchang
 
 /// Whether an argument lists states that its own one depends on.
 pub(super) fn is_forward(name: &str) -> bool {
-    ["listen", "prerequired", "onfail_stop"].contains(&name) || REQUISITES.iter().any(|(own, _)| *own == name)
+    ["listen", "prerequired", "onfail_stop"].contains(&name)
+        || REQUISITES.iter().any(|(own, _)| *own == name)
 }
 
 /// Whether an argument names other states, from either side.
@@ -61,11 +63,19 @@ impl Reference {
     pub(super) fn parse(item: &Value, place: &Place) -> Result<Option<Self>, Error> {
         let (module, target) = match &pairs(item)[..] {
             [] if item.as_str().is_some() => ("id".into(), item.clone()),
-            [(module, target)] if target.is_none() || target.as_str().is_some() => (text(module), target.clone()),
-            _ => return Err(place.refuse(format!("the requisite {} is neither 'ID' nor 'module: ID'", text(item)))),
+            [(module, target)] if target.is_none() || target.as_str().is_some() => {
+                (text(module), target.clone())
+            }
+            _ => {
+                return Err(place.refuse(format!(
+                    "the requisite {} is neither 'ID' nor 'module: ID'",
+                    text(item)
+                )));
+            }
         };
         if let Some((meant, _)) = module.split_once('.') {
-            return Err(place.refuse(format!("a requisite names a module, not '{module}': write '{meant}'")));
+            return Err(place
+                .refuse(format!("a requisite names a module, not '{module}': write '{meant}'")));
         }
         Ok(target.as_str().map(|target| Self { module, target: target.into() }))
     }

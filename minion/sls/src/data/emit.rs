@@ -1,7 +1,8 @@
 //! Data to YAML, as the filter `yaml` and `file.serialize` write it.
 //!
-//! A different line in a file means a restarted service, so the text must be stock Salt's to the last quote. The layout is that
-//! of libyaml's own emitter; this module adds what PyYAML decides before it: types, quotes, order, brackets and anchors.
+//! A different line in a file means a restarted service, so the text must be stock Salt's to the
+//! last quote. The layout is that of libyaml's own emitter; this module adds what PyYAML decides
+//! before it: types, quotes, order, brackets and anchors.
 
 use super::python::{Json, json, number, sorted_pairs};
 use super::values::{Map, error, identity, pairs};
@@ -11,8 +12,8 @@ use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
 use std::collections::HashMap;
 
-/// libyaml escapes characters beyond U+FFFF and its Rust port does not. These two, which are escaped to the same width, stand
-/// in for such a character until the lines are broken.
+/// libyaml escapes characters beyond U+FFFF and its Rust port does not. These two, which are
+/// escaped to the same width, stand in for such a character until the lines are broken.
 const STAND_IN: (&str, &str) = ("\u{fffe}\u{1}", r"\uFFFE\x01");
 
 /// The serializers that [`serialize`] has.
@@ -25,7 +26,8 @@ pub struct Style {
     pub brackets: Option<bool>,
     /// Keys in order, but for maps that came from pillar or SLS.
     pub sort_keys: bool,
-    /// Whether maps that are marked as ordered are spared that. Salt's filters spare them, its serializer does not.
+    /// Whether maps that are marked as ordered are spared that. Salt's filters spare them, its
+    /// serializer does not.
     pub keeps_order: bool,
     /// Spaces for each depth.
     pub indent: i32,
@@ -64,15 +66,24 @@ impl Style {
                 "explicit_start" => style.explicit_start = value == true,
                 "indent" => style.indent = number.unwrap_or(style.indent),
                 "width" => style.width = number.unwrap_or(style.width),
-                _ => return Err(crate::Error::other(format!("the option '{name}' of the YAML serializer is not built in"))),
+                _ => {
+                    return Err(crate::Error::other(format!(
+                        "the option '{name}' of the YAML serializer is not built in"
+                    )));
+                }
             }
         }
         Ok(style)
     }
 }
 
-/// What Salt's serializer `yaml` or `json` writes with these options: text without a last line break.
-pub fn serialize(serializer: &str, value: &Value, options: &saltern_wire::Map) -> Result<String, crate::Error> {
+/// What Salt's serializer `yaml` or `json` writes with these options: text without a last line
+/// break.
+pub fn serialize(
+    serializer: &str,
+    value: &Value,
+    options: &saltern_wire::Map,
+) -> Result<String, crate::Error> {
     let text = match serializer {
         "yaml" => {
             let unicode = options.get("allow_unicode").is_some_and(|allowed| allowed == true);
@@ -85,14 +96,23 @@ pub fn serialize(serializer: &str, value: &Value, options: &saltern_wire::Map) -
                     "sort_keys" => style.sort_keys = value == true,
                     "ensure_ascii" => style.ascii = value == true,
                     "indent" => style.indent = value.as_u64().map(|indent| indent as usize),
-                    "separators" if *value == serde_json::json!([",", ": "]) && options.contains_key("indent") => {}
-                    _ => return Err(crate::Error::other(format!("the option '{name}' of the JSON serializer is not built in"))),
+                    "separators"
+                        if *value == serde_json::json!([",", ": "])
+                            && options.contains_key("indent") => {}
+                    _ => {
+                        return Err(crate::Error::other(format!(
+                            "the option '{name}' of the JSON serializer is not built in"
+                        )));
+                    }
                 }
             }
             json(value, style)
         }
         other => {
-            return Err(crate::Error::other(format!("the serializer '{other}' is not built in; there are {}", SERIALIZERS.join(" and "))));
+            return Err(crate::Error::other(format!(
+                "the serializer '{other}' is not built in; there are {}",
+                SERIALIZERS.join(" and ")
+            )));
         }
     };
     let text = text.map_err(crate::Error::other)?;
@@ -105,8 +125,13 @@ pub fn serialize(serializer: &str, value: &Value, options: &saltern_wire::Map) -
 /// Undefined and functions have no YAML.
 pub fn dump(value: &Value, style: Style) -> Result<String, Error> {
     let mut out = Vec::new();
-    let mut writer =
-        Writer { emitter: Emitter::new(), style, repeated: HashMap::new(), anchors: 0, replaced: Vec::new() };
+    let mut writer = Writer {
+        emitter: Emitter::new(),
+        style,
+        repeated: HashMap::new(),
+        anchors: 0,
+        replaced: Vec::new(),
+    };
     writer.find_repeated(value);
     writer.repeated.retain(|_, anchor| anchor.is_some());
     writer.emitter.set_output_string(&mut out);
@@ -121,13 +146,16 @@ pub fn dump(value: &Value, style: Style) -> Result<String, Error> {
     let replaced = std::mem::take(&mut writer.replaced);
     drop(writer);
     let text = String::from_utf8(out).map_err(|wrong| error(wrong.to_string()))?;
-    Ok(replaced.into_iter().fold(text, |text, c| text.replacen(STAND_IN.1, &format!("\\U{:08X}", u32::from(c)), 1)))
+    Ok(replaced
+        .into_iter()
+        .fold(text, |text, c| text.replacen(STAND_IN.1, &format!("\\U{:08X}", u32::from(c)), 1)))
 }
 
 struct Writer<'a> {
     emitter: Emitter<'a>,
     style: Style,
-    /// Lists and maps that occur more than once, by identity, with their anchor: empty until the first was written.
+    /// Lists and maps that occur more than once, by identity, with their anchor: empty until the
+    /// first was written.
     repeated: HashMap<usize, Option<String>>,
     anchors: usize,
     /// The characters that a [`STAND_IN`] was written for, in order.
@@ -170,7 +198,11 @@ impl Writer<'_> {
                 let is_ordered = value.downcast_object_ref::<Map>().is_some_and(Map::is_ordered);
                 let sorted = self.style.sort_keys && !(is_ordered && self.style.keeps_order);
                 // Keys that cannot be compared stay in their order.
-                let entries = if sorted { sorted_pairs(value).unwrap_or_else(|_| pairs(value)) } else { pairs(value) };
+                let entries = if sorted {
+                    sorted_pairs(value).unwrap_or_else(|_| pairs(value))
+                } else {
+                    pairs(value)
+                };
                 let brackets = self.brackets(entries.iter().flat_map(|(key, value)| [key, value]));
                 let style = if brackets { MappingStyle::Flow } else { MappingStyle::Block };
                 self.emit(Event::mapping_start(anchor, None, true, style))?;
@@ -182,7 +214,11 @@ impl Writer<'_> {
             }
             ValueKind::Seq | ValueKind::Iterable => {
                 let items: Vec<Value> = value.try_iter()?.collect();
-                let style = if self.brackets(items.iter()) { SequenceStyle::Flow } else { SequenceStyle::Block };
+                let style = if self.brackets(items.iter()) {
+                    SequenceStyle::Flow
+                } else {
+                    SequenceStyle::Block
+                };
                 self.emit(Event::sequence_start(anchor, None, true, style))?;
                 for item in &items {
                     self.node(item)?;
@@ -192,11 +228,20 @@ impl Writer<'_> {
             ValueKind::String => {
                 // Plain only if it would be read back as text.
                 let text = value.as_str().unwrap_or_default();
-                let plain = resolve(text).as_str() == Some(text) && !["=", "<<"].contains(&text) && !is_date(text);
+                let plain = resolve(text).as_str() == Some(text)
+                    && !["=", "<<"].contains(&text)
+                    && !is_date(text);
                 let is_wide = |c: char| c > '\u{ffff}';
                 self.replaced.extend(text.chars().filter(|c| is_wide(*c)));
                 let text = text.replace(is_wide, STAND_IN.0);
-                self.emit(Event::scalar(None, Some("tag:yaml.org,2002:str"), &text, plain, true, ScalarStyle::Any))
+                self.emit(Event::scalar(
+                    None,
+                    Some("tag:yaml.org,2002:str"),
+                    &text,
+                    plain,
+                    true,
+                    ScalarStyle::Any,
+                ))
             }
             ValueKind::None => self.plain("null"),
             ValueKind::Bool => self.plain(if value.is_true() { "true" } else { "false" }),
@@ -221,7 +266,9 @@ impl Writer<'_> {
 
     fn brackets<'b>(&self, mut inside: impl Iterator<Item = &'b Value>) -> bool {
         self.style.brackets.unwrap_or_else(|| {
-            inside.all(|value| !matches!(value.kind(), ValueKind::Map | ValueKind::Seq | ValueKind::Iterable))
+            inside.all(|value| {
+                !matches!(value.kind(), ValueKind::Map | ValueKind::Seq | ValueKind::Iterable)
+            })
         })
     }
 }
@@ -229,8 +276,15 @@ impl Writer<'_> {
 /// Salt reads dates as text, but writes them in quotes: the type is still there for the emitter.
 fn is_date(text: &str) -> bool {
     let part = |range: std::ops::Range<usize>, digits: bool| {
-        text.get(range).is_some_and(|part| part.bytes().all(|c| if digits { c.is_ascii_digit() } else { c == b'-' }))
+        text.get(range).is_some_and(|part| {
+            part.bytes().all(|c| if digits { c.is_ascii_digit() } else { c == b'-' })
+        })
     };
-    let day = part(0..4, true) && part(4..5, false) && part(5..7, true) && part(7..8, false) && part(8..10, true);
-    day && (text.len() == 10 || text[10..].starts_with(['T', 't', ' ', '\t']) && text[11..].contains(':'))
+    let day = part(0..4, true)
+        && part(4..5, false)
+        && part(5..7, true)
+        && part(7..8, false)
+        && part(8..10, true);
+    day && (text.len() == 10
+        || text[10..].starts_with(['T', 't', ' ', '\t']) && text[11..].contains(':'))
 }

@@ -18,7 +18,9 @@ impl Strategy {
             None | Some("smart" | "recurse") => Ok(Self::Recurse { lists }),
             Some("none") => Ok(Self::Recurse { lists: false }),
             Some("overwrite") => Ok(Self::Overwrite),
-            Some(other) => Err(format!("the merging strategy '{other}' is not built in; use recurse or overwrite")),
+            Some(other) => Err(format!(
+                "the merging strategy '{other}' is not built in; use recurse or overwrite"
+            )),
         }
     }
 
@@ -40,7 +42,8 @@ pub(crate) fn merge(under: &Value, over: &Value, lists: bool) -> Value {
     update(&deep_copy(under), over, lists)
 }
 
-/// `over` laid on `under`, whose maps are changed in place. With `lists`, a list gains the items that it lacks.
+/// `over` laid on `under`, whose maps are changed in place. With `lists`, a list gains the items
+/// that it lacks.
 pub(crate) fn update(under: &Value, over: &Value, lists: bool) -> Value {
     match (under.kind(), over.kind()) {
         (ValueKind::Map, ValueKind::Map) => {
@@ -51,13 +54,19 @@ pub(crate) fn update(under: &Value, over: &Value, lists: bool) -> Value {
         (ValueKind::Seq, ValueKind::Seq) if lists => {
             let old = items(under);
             let new = items(over);
-            List::value(old.iter().chain(new.iter().filter(|item| !old.contains(item))).map(deep_copy).collect())
+            List::value(
+                old.iter()
+                    .chain(new.iter().filter(|item| !old.contains(item)))
+                    .map(deep_copy)
+                    .collect(),
+            )
         }
         _ => deep_copy(over),
     }
 }
 
-/// The value at a path like `a:b:0`. Within a list a part is the key of the first map that has it, or else a position.
+/// The value at a path like `a:b:0`. Within a list a part is the key of the first map that has it,
+/// or else a position.
 pub fn find(root: &Value, path: &Value, delimiter: &str) -> Option<Value> {
     let Some(path) = path.as_str() else {
         return items(path).into_iter().try_fold(root.clone(), |at, key| get(&at, key));
@@ -67,7 +76,9 @@ pub fn find(root: &Value, path: &Value, delimiter: &str) -> Option<Value> {
         if at.kind() != ValueKind::Seq {
             return entry(&at, part);
         }
-        let by_position = || at.get_item(&part.parse::<i64>().ok()?.into()).ok().filter(|item| !item.is_undefined());
+        let by_position = || {
+            at.get_item(&part.parse::<i64>().ok()?.into()).ok().filter(|item| !item.is_undefined())
+        };
         items(&at).iter().find_map(|item| entry(item, part)).or_else(by_position)
     })
 }

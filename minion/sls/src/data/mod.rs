@@ -1,6 +1,8 @@
-//! Data as Python has it: keys of any scalar type, lists and maps that are shared and can change, and their texts.
+//! Data as Python has it: keys of any scalar type, lists and maps that are shared and can change,
+//! and their texts.
 //!
-//! JSON cannot hold all of that, so data stays a [`Value`] until it leaves the engine through [`to_json`].
+//! JSON cannot hold all of that, so data stays a [`Value`] until it leaves the engine through
+//! [`to_json`].
 
 #![allow(
     clippy::wildcard_enum_match_arm,
@@ -28,7 +30,8 @@ use saltern_wire::Value as Json;
 use saltern_wire::target::Glob;
 use std::ops::Range;
 
-/// Data from JSON. Maps are `ordered` if they stand for pillar or SLS data, whose keys the filter `yaml` does not sort.
+/// Data from JSON. Maps are `ordered` if they stand for pillar or SLS data, whose keys the filter
+/// `yaml` does not sort.
 pub fn from_json(json: &Json, ordered: bool) -> Value {
     match json {
         Json::Null => Value::from(()),
@@ -38,26 +41,35 @@ pub fn from_json(json: &Json, ordered: bool) -> Value {
             whole.unwrap_or_else(|| number.as_f64().into())
         }
         Json::String(text) => text.as_str().into(),
-        Json::Array(items) => List::value(items.iter().map(|item| from_json(item, ordered)).collect()),
+        Json::Array(items) => {
+            List::value(items.iter().map(|item| from_json(item, ordered)).collect())
+        }
         Json::Object(map) => Map::value(
-            map.iter().map(|(key, value)| (key.as_str().into(), from_json(value, ordered))).collect(),
+            map.iter()
+                .map(|(key, value)| (key.as_str().into(), from_json(value, ordered)))
+                .collect(),
             ordered,
         ),
     }
 }
 
-/// Data as JSON. Keys, and numbers that JSON lacks, become text. See [`is_binary`] for what is lost.
+/// Data as JSON. Keys, and numbers that JSON lacks, become text. See [`is_binary`] for what is
+/// lost.
 pub fn to_json(value: &Value) -> Json {
     match value.kind() {
         ValueKind::None | ValueKind::Undefined => Json::Null,
         ValueKind::Bool => value.is_true().into(),
-        ValueKind::Number if value.is_integer() => value.as_i64().map_or_else(|| text(value).into(), Json::from),
+        ValueKind::Number if value.is_integer() => {
+            value.as_i64().map_or_else(|| text(value).into(), Json::from)
+        }
         ValueKind::Number => {
             let finite = f64::try_from(value.clone()).ok().filter(|float| float.is_finite());
             finite.map_or_else(|| text(value).into(), Json::from)
         }
         ValueKind::Seq | ValueKind::Iterable => items(value).iter().map(to_json).collect(),
-        ValueKind::Map => pairs(value).iter().map(|(key, value)| (text(key), to_json(value))).collect(),
+        ValueKind::Map => {
+            pairs(value).iter().map(|(key, value)| (text(key), to_json(value))).collect()
+        }
         _ => value.as_str().map_or_else(|| text(value).into(), Json::from),
     }
 }

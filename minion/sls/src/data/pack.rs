@@ -11,22 +11,28 @@ const BYTES: &str = "bytes";
 /// What [`unpack`] reads.
 pub fn pack(value: &Value) -> Json {
     match value.kind() {
-        ValueKind::Map => pairs(value).iter().map(|(key, value)| (pack_key(key), pack(value))).collect(),
+        ValueKind::Map => {
+            pairs(value).iter().map(|(key, value)| (pack_key(key), pack(value))).collect()
+        }
         ValueKind::Seq | ValueKind::Iterable => items(value).iter().map(pack).collect(),
-        ValueKind::Bytes => Json::from_iter([(BYTES, BASE64_STANDARD.encode(value.as_bytes().unwrap_or_default()))]),
+        ValueKind::Bytes => {
+            Json::from_iter([(BYTES, BASE64_STANDARD.encode(value.as_bytes().unwrap_or_default()))])
+        }
         _ => to_json(value),
     }
 }
 
-/// What [`pack`] was given. Maps are plain ones, whose keys the filter `yaml` sorts: so they reach a minion of Salt.
+/// What [`pack`] was given. Maps are plain ones, whose keys the filter `yaml` sorts: so they reach
+/// a minion of Salt.
 pub fn unpack(json: &Json) -> Value {
     if let Some(Ok(bytes)) = json[BYTES].as_str().map(|text| BASE64_STANDARD.decode(text)) {
         return Value::from_bytes(bytes);
     }
     match json {
-        Json::Object(map) => {
-            Map::value(map.iter().map(|(text, value)| (unpack_key(text), unpack(value))).collect(), false)
-        }
+        Json::Object(map) => Map::value(
+            map.iter().map(|(text, value)| (unpack_key(text), unpack(value))).collect(),
+            false,
+        ),
         Json::Array(items) => List::value(items.iter().map(unpack).collect()),
         Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => from_json(json, false),
     }
@@ -38,16 +44,19 @@ pub fn unpack_to_json(json: Json) -> Json {
         return to_json(&unpack(&json));
     }
     match json {
-        Json::Object(map) => {
-            map.into_iter().map(|(key, value)| (text(&unpack_key(&key)), unpack_to_json(value))).collect()
-        }
+        Json::Object(map) => map
+            .into_iter()
+            .map(|(key, value)| (text(&unpack_key(&key)), unpack_to_json(value)))
+            .collect(),
         Json::Array(items) => Json::Array(items.into_iter().map(unpack_to_json).collect()),
         scalar => scalar,
     }
 }
 
 fn pack_key(key: &Value) -> String {
-    let plain = key.as_str().filter(|text| !text.contains(|c: char| c.is_control() || c == '"' || c == '\\'));
+    let plain = key
+        .as_str()
+        .filter(|text| !text.contains(|c: char| c.is_control() || c == '"' || c == '\\'));
     plain.map_or_else(|| to_json(key).to_string(), |text| ["\"", text, "\""].concat())
 }
 

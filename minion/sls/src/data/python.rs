@@ -20,25 +20,33 @@ pub fn repr(value: &Value) -> String {
     show(value, false)
 }
 
-/// What `{{ value }}` prints. Salt prints text with a line break or a tab in a map in double quotes, because YAML reads those
-/// back, where it would take Python's `\n` in single quotes for two characters.
+/// What `{{ value }}` prints. Salt prints text with a line break or a tab in a map in double
+/// quotes, because YAML reads those back, where it would take Python's `\n` in single quotes for
+/// two characters.
 pub fn printed(value: &Value) -> String {
-    plain_text(value)
-        .map_or_else(|| if value.is_undefined() { String::new() } else { show(value, true) }, str::to_owned)
+    plain_text(value).map_or_else(
+        || if value.is_undefined() { String::new() } else { show(value, true) },
+        str::to_owned,
+    )
 }
 
 fn show(value: &Value, for_yaml: bool) -> String {
-    let items = || value.try_iter().into_iter().flatten().map(|item| show(&item, for_yaml)).collect::<Vec<_>>();
+    let items = || {
+        value.try_iter().into_iter().flatten().map(|item| show(&item, for_yaml)).collect::<Vec<_>>()
+    };
     match value.kind() {
         ValueKind::Undefined => "Undefined".into(),
         ValueKind::None => "None".into(),
         ValueKind::Bool => if value.is_true() { "True" } else { "False" }.into(),
         ValueKind::Number => number(value),
         ValueKind::String => quoted(value.as_str().unwrap_or_default()),
-        ValueKind::Bytes => format!("b{}", quoted(&String::from_utf8_lossy(value.as_bytes().unwrap_or_default()))),
+        ValueKind::Bytes => {
+            format!("b{}", quoted(&String::from_utf8_lossy(value.as_bytes().unwrap_or_default())))
+        }
         ValueKind::Map if value.is_kwargs() || value.downcast_object_ref::<Map>().is_some() => {
             let entry = |(key, value): (Value, Value)| {
-                let breaks = value.as_str().filter(|text| for_yaml && text.contains(['\n', '\r', '\t']));
+                let breaks =
+                    value.as_str().filter(|text| for_yaml && text.contains(['\n', '\r', '\t']));
                 format!(
                     "{}: {}",
                     repr(&key),
@@ -52,15 +60,18 @@ fn show(value: &Value, for_yaml: bool) -> String {
             many => format!("({})", many.join(", ")),
         },
         // The sum of two lists is an iterator in minijinja.
-        ValueKind::Seq | ValueKind::Iterable => match value.downcast_object_ref::<List>().and_then(|list| list.view) {
-            Some(view) => format!("{view}([{}])", items().join(", ")),
-            None => format!("[{}]", items().join(", ")),
-        },
+        ValueKind::Seq | ValueKind::Iterable => {
+            match value.downcast_object_ref::<List>().and_then(|list| list.view) {
+                Some(view) => format!("{view}([{}])", items().join(", ")),
+                None => format!("[{}]", items().join(", ")),
+            }
+        }
         _ => value.to_string(),
     }
 }
 
-/// A number as Python prints it: whole floats with `.0`, large and small ones with an exponent of two digits or more.
+/// A number as Python prints it: whole floats with `.0`, large and small ones with an exponent of
+/// two digits or more.
 pub(crate) fn number(value: &Value) -> String {
     if value.is_integer() {
         return value.to_string();
@@ -112,8 +123,12 @@ fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Res
     match value.kind() {
         ValueKind::None => out.push_str("null"),
         ValueKind::Bool => out.push_str(if value.is_true() { "true" } else { "false" }),
-        ValueKind::Number => out.push_str(&number(value).replace("inf", "Infinity").replace("nan", "NaN")),
-        ValueKind::String => out.push_str(&json_text(value.as_str().unwrap_or_default(), style.ascii)),
+        ValueKind::Number => {
+            out.push_str(&number(value).replace("inf", "Infinity").replace("nan", "NaN"))
+        }
+        ValueKind::String => {
+            out.push_str(&json_text(value.as_str().unwrap_or_default(), style.ascii))
+        }
         ValueKind::Map => {
             let entries = if style.sort_keys { sorted_pairs(value)? } else { pairs(value) };
             write_items(out, ['{', '}'], entries, style, depth, |out, (key, value)| {
@@ -130,7 +145,9 @@ fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Res
         }
         ValueKind::Seq | ValueKind::Iterable => {
             let items: Vec<Value> = value.try_iter()?.collect();
-            write_items(out, ['[', ']'], items, style, depth, |out, item| write_json(out, &item, style, depth + 1))?;
+            write_items(out, ['[', ']'], items, style, depth, |out, item| {
+                write_json(out, &item, style, depth + 1)
+            })?;
         }
         kind => return Err(error(format!("Object of type {kind} is not JSON serializable"))),
     }
@@ -145,7 +162,9 @@ fn write_items<T>(
     depth: usize,
     one: impl Fn(&mut String, T) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let line = |depth: usize| style.indent.map(|width| format!("\n{}", " ".repeat(width * depth))).unwrap_or_default();
+    let line = |depth: usize| {
+        style.indent.map(|width| format!("\n{}", " ".repeat(width * depth))).unwrap_or_default()
+    };
     let empty = items.is_empty();
     out.push(open);
     for (index, item) in items.into_iter().enumerate() {

@@ -1,10 +1,13 @@
 //! Lists and maps that a template can change, as Python's can.
 //!
-//! minijinja's own are fixed, but two thirds of all Salt trees call `append` or `update`. A change must be seen through every
-//! name of the same thing, so both are objects that are shared and never copied unless Python would copy them.
+//! minijinja's own are fixed, but two thirds of all Salt trees call `append` or `update`. A change
+//! must be seen through every name of the same thing, so both are objects that are shared and never
+//! copied unless Python would copy them.
 
 use indexmap::IndexMap;
-use minijinja::value::{DynObject, Enumerator, Kwargs, Object, ObjectRepr, Rest, Tuple, Value, ValueKind, from_args};
+use minijinja::value::{
+    DynObject, Enumerator, Kwargs, Object, ObjectRepr, Rest, Tuple, Value, ValueKind, from_args,
+};
 use minijinja::{Error, ErrorKind, State};
 use parking_lot::RwLock;
 use std::cmp::Ordering;
@@ -19,7 +22,8 @@ pub(crate) fn error(message: impl Into<String>) -> Error {
 #[derive(Debug, Default)]
 pub struct Map {
     entries: RwLock<IndexMap<Value, Value>>,
-    /// Python's difference between an `OrderedDict` and a `dict`. The filter `yaml` sorts the keys of the second only.
+    /// Python's difference between an `OrderedDict` and a `dict`. The filter `yaml` sorts the keys
+    /// of the second only.
     ordered: bool,
 }
 
@@ -42,7 +46,8 @@ impl Map {
         self.ordered
     }
 
-    /// The entries of this moment. A copy: while a lock is held, nothing else may look at the map, not even a comparison.
+    /// The entries of this moment. A copy: while a lock is held, nothing else may look at the map,
+    /// not even a comparison.
     pub fn entries(&self) -> IndexMap<Value, Value> {
         self.entries.read().clone()
     }
@@ -113,14 +118,19 @@ pub(super) fn identity(value: &Value) -> Option<usize> {
     map.or_else(|| value.downcast_object::<List>().map(|list| Arc::as_ptr(&list).addr()))
 }
 
-/// Refuses to put `value` into a container that it holds: nothing could print or compare the result.
+/// Refuses to put `value` into a container that it holds: nothing could print or compare the
+/// result.
 pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Error> {
     // A namespace is minijinja's own, and has no identity that we could read.
-    let same = identity(container)
-        .map_or_else(|| minijinja::tests::is_sameas(container, value), |own| identity(value) == Some(own));
+    let same = identity(container).map_or_else(
+        || minijinja::tests::is_sameas(container, value),
+        |own| identity(value) == Some(own),
+    );
     match value.kind() {
         _ if same => Err(error("a list or map cannot contain itself")),
-        ValueKind::Map => pairs(value).iter().try_for_each(|(_, inner)| check_acyclic(container, inner)),
+        ValueKind::Map => {
+            pairs(value).iter().try_for_each(|(_, inner)| check_acyclic(container, inner))
+        }
         ValueKind::Seq | ValueKind::Iterable => {
             value.try_iter()?.try_for_each(|inner| check_acyclic(container, &inner))
         }
@@ -135,10 +145,13 @@ pub fn pairs(map: &Value) -> Vec<(Value, Value)> {
         return entries.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
     }
     let keys = map.try_iter().ok().filter(|_| map.kind() == ValueKind::Map).into_iter().flatten();
-    keys.map(|key| (map.get_item(&key).unwrap_or_default(), key)).map(|(value, key)| (key, value)).collect()
+    keys.map(|key| (map.get_item(&key).unwrap_or_default(), key))
+        .map(|(value, key)| (key, value))
+        .collect()
 }
 
-/// The same value, with every fixed list and map in it replaced by one that can change. Those that can stay themselves.
+/// The same value, with every fixed list and map in it replaced by one that can change. Those that
+/// can stay themselves.
 pub fn changeable(value: &Value) -> Value {
     let Some(object) = value.as_object() else { return value.clone() };
     if object.is::<Map>() || object.is::<List>() || value.is_tuple() || value.is_kwargs() {
@@ -152,13 +165,14 @@ pub fn changeable(value: &Value) -> Value {
         {
             value.clone()
         }
-        ObjectRepr::Map => {
-            Map::value(pairs(value).into_iter().map(|(key, value)| (key, changeable(&value))).collect(), false)
-        }
+        ObjectRepr::Map => Map::value(
+            pairs(value).into_iter().map(|(key, value)| (key, changeable(&value))).collect(),
+            false,
+        ),
         // What `+` makes of two lists is an iterator in minijinja, and a list in Python.
-        ObjectRepr::Seq | ObjectRepr::Iterable => {
-            List::value(value.try_iter().into_iter().flatten().map(|item| changeable(&item)).collect())
-        }
+        ObjectRepr::Seq | ObjectRepr::Iterable => List::value(
+            value.try_iter().into_iter().flatten().map(|item| changeable(&item)).collect(),
+        ),
         _ => value.clone(),
     }
 }
@@ -172,10 +186,15 @@ pub fn deep_copy(value: &Value) -> Value {
         return Map::value(entries, map.ordered);
     }
     if value.kind() == ValueKind::Map && value.as_object().is_some() {
-        return Map::value(pairs(value).into_iter().map(|(key, value)| (key, deep_copy(&value))).collect(), false);
+        return Map::value(
+            pairs(value).into_iter().map(|(key, value)| (key, deep_copy(&value))).collect(),
+            false,
+        );
     }
     if value.kind() == ValueKind::Seq && !value.is_tuple() {
-        return List::value(value.try_iter().into_iter().flatten().map(|item| deep_copy(&item)).collect());
+        return List::value(
+            value.try_iter().into_iter().flatten().map(|item| deep_copy(&item)).collect(),
+        );
     }
     value.clone()
 }
@@ -189,7 +208,8 @@ impl Object for Map {
         self.get(key)
     }
 
-    /// `map.items` is a method taken as a value, unless there is such a key. `'items' in map` does not come here.
+    /// `map.items` is a method taken as a value, unless there is such a key. `'items' in map` does
+    /// not come here.
     fn get_value_by_str(self: &Arc<Self>, key: &str) -> Option<Value> {
         self.get(&key.into()).or_else(|| {
             let name = *MAP_METHODS.iter().find(|name| **name == key)?;
@@ -205,15 +225,26 @@ impl Object for Map {
         Some(self.change(|own| own.len()))
     }
 
-    fn call_method(self: &Arc<Self>, _: &mut State<'_, '_>, name: &str, args: &[Value]) -> Result<Value, Error> {
+    fn call_method(
+        self: &Arc<Self>,
+        _: &mut State<'_, '_>,
+        name: &str,
+        args: &[Value],
+    ) -> Result<Value, Error> {
         let this = Value::from_dyn_object(self.clone());
         let nothing = Value::from(());
         match name {
             "get" => {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;
-                Ok(self.get(&key).or_else(|| default.map(|value| changeable(&value))).unwrap_or(nothing))
+                Ok(self
+                    .get(&key)
+                    .or_else(|| default.map(|value| changeable(&value)))
+                    .unwrap_or(nothing))
             }
-            "items" => Ok(List::view("dict_items", self.entries().into_iter().map(|(key, value)| tuple([key, value])))),
+            "items" => Ok(List::view(
+                "dict_items",
+                self.entries().into_iter().map(|(key, value)| tuple([key, value])),
+            )),
             "keys" => Ok(List::view("dict_keys", self.entries().into_keys())),
             "values" => Ok(List::view("dict_values", self.entries().into_values())),
             "copy" => Ok(Self::value(self.entries(), self.ordered)),
@@ -230,7 +261,9 @@ impl Object for Map {
                     .ok_or_else(|| error(format!("KeyError: {key:?}")))
             }
             "popitem" => {
-                let (key, value) = self.change(IndexMap::pop).ok_or_else(|| error("popitem(): dictionary is empty"))?;
+                let (key, value) = self
+                    .change(IndexMap::pop)
+                    .ok_or_else(|| error("popitem(): dictionary is empty"))?;
                 Ok(tuple([key, value]))
             }
             "setdefault" => {
@@ -291,7 +324,12 @@ impl Object for List {
         other.downcast_ref::<List>().map(|other| self.items().cmp(&other.items()))
     }
 
-    fn call_method(self: &Arc<Self>, _: &mut State<'_, '_>, name: &str, args: &[Value]) -> Result<Value, Error> {
+    fn call_method(
+        self: &Arc<Self>,
+        _: &mut State<'_, '_>,
+        name: &str,
+        args: &[Value],
+    ) -> Result<Value, Error> {
         let this = Value::from_dyn_object(self.clone());
         let nothing = Value::from(());
         match name {
@@ -366,7 +404,9 @@ impl Object for List {
 /// The items of anything that Python iterates over. Nothing, numbers and undefined are errors.
 pub(crate) fn iterate(value: &Value) -> Result<Vec<Value>, Error> {
     match value.kind() {
-        ValueKind::String => Ok(value.as_str().unwrap_or_default().chars().map(Value::from).collect()),
+        ValueKind::String => {
+            Ok(value.as_str().unwrap_or_default().chars().map(Value::from).collect())
+        }
         ValueKind::None | ValueKind::Undefined | ValueKind::Number | ValueKind::Bool => {
             Err(error(format!("'{}' object is not iterable", value.kind())))
         }
@@ -374,8 +414,13 @@ pub(crate) fn iterate(value: &Value) -> Result<Vec<Value>, Error> {
     }
 }
 
-/// Sorts as Python does: equal items stay in their order, and things that cannot be compared are an error.
-pub(crate) fn sort(items: &mut [Value], key: impl Fn(&Value) -> Value, reverse: bool) -> Result<(), Error> {
+/// Sorts as Python does: equal items stay in their order, and things that cannot be compared are an
+/// error.
+pub(crate) fn sort(
+    items: &mut [Value],
+    key: impl Fn(&Value) -> Value,
+    reverse: bool,
+) -> Result<(), Error> {
     let mut wrong = None;
     items.sort_by(|a, b| {
         let (a, b) = if reverse { (key(b), key(a)) } else { (key(a), key(b)) };
@@ -406,6 +451,10 @@ fn compare(a: &Value, b: &Value) -> Result<Ordering, Error> {
                 None => Ok(a.len().cmp(&b.len())),
             }
         }
-        _ => Err(error(format!("'<' not supported between instances of '{}' and '{}'", a.kind(), b.kind()))),
+        _ => Err(error(format!(
+            "'<' not supported between instances of '{}' and '{}'",
+            a.kind(),
+            b.kind()
+        ))),
     }
 }

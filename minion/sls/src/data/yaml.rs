@@ -1,8 +1,8 @@
 //! YAML to data, as Salt reads it.
 //!
-//! Salt uses PyYAML, which is YAML 1.1, and changes three things: dates stay text, a leading zero does not mean octal (so a mode
-//! of `0644` is the number 644), and the same key twice is an error. No crate builds data by these rules, therefore this
-//! module does, from the events of a parser.
+//! Salt uses PyYAML, which is YAML 1.1, and changes three things: dates stay text, a leading zero
+//! does not mean octal (so a mode of `0644` is the number 644), and the same key twice is an error.
+//! No crate builds data by these rules, therefore this module does, from the events of a parser.
 
 use super::values::{List, Map, iterate, pairs, tuple};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -17,7 +17,8 @@ const TAG: &str = "tag:yaml.org,2002:";
 /// How deep lists and maps may nest; everything that walks data recurses.
 const DEPTH_MAX: usize = 100;
 
-/// Bytes to which aliases may expand a document. On a master, a grain that a template prints is YAML that a minion wrote.
+/// Bytes to which aliases may expand a document. On a master, a grain that a template prints is
+/// YAML that a minion wrote.
 const WEIGHT_MAX: usize = 32 << 20;
 
 /// What a node weighs beyond its text, in bytes.
@@ -38,7 +39,8 @@ pub struct YamlError {
 
 /// The data of a text that holds one document. Nothing at all is `none`.
 ///
-/// Maps that the filter `yaml` must not sort are `ordered`: all that come from pillar and SLS files.
+/// Maps that the filter `yaml` must not sort are `ordered`: all that come from pillar and SLS
+/// files.
 pub fn load(text: &str, ordered: bool) -> Result<Value, YamlError> {
     load_with_lines(text, ordered).map(|(data, _)| data)
 }
@@ -57,7 +59,12 @@ pub(crate) fn deserialize(text: &str) -> Result<Value, YamlError> {
     read(text, false, true, 0).map(|(data, _)| data)
 }
 
-fn read(text: &str, ordered: bool, octal: bool, levels: usize) -> Result<(Value, KeyLines), YamlError> {
+fn read(
+    text: &str,
+    ordered: bool,
+    octal: bool,
+    levels: usize,
+) -> Result<(Value, KeyLines), YamlError> {
     if text.starts_with('\t') {
         return Err(YamlError { line: 1, message: "a tab cannot indent".into() });
     }
@@ -76,8 +83,12 @@ fn read(text: &str, ordered: bool, octal: bool, levels: usize) -> Result<(Value,
     loop {
         match loader.event()? {
             (Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd, _) => {}
-            (Event::StreamEnd, _) => return Ok((document.unwrap_or(Value::from(())), loader.lines)),
-            (_, place) if document.is_some() => return Err(at(place, "expected a single document")),
+            (Event::StreamEnd, _) => {
+                return Ok((document.unwrap_or(Value::from(())), loader.lines));
+            }
+            (_, place) if document.is_some() => {
+                return Err(at(place, "expected a single document"));
+            }
             event => document = Some(loader.node(event)?),
         }
     }
@@ -91,7 +102,8 @@ struct Loader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// Each with its weight.
     anchors: HashMap<usize, (Value, usize)>,
-    /// Where the text ends, if it does so without a line break. The parser adds one to a block of text that reaches that point.
+    /// Where the text ends, if it does so without a line break. The parser adds one to a block of
+    /// text that reaches that point.
     unfinished_at: usize,
     ordered: bool,
     octal: bool,
@@ -107,10 +119,14 @@ struct Loader<'a> {
 impl<'a> Loader<'a> {
     fn event(&mut self) -> Result<(Event<'a>, Span), YamlError> {
         loop {
-            let event =
-                self.parser.next_event().ok_or_else(|| YamlError { line: 1, message: "unexpected end".into() })?;
-            let event =
-                event.map_err(|error| YamlError { line: error.marker().line(), message: error.info().to_string() })?;
+            let event = self
+                .parser
+                .next_event()
+                .ok_or_else(|| YamlError { line: 1, message: "unexpected end".into() })?;
+            let event = event.map_err(|error| YamlError {
+                line: error.marker().line(),
+                message: error.info().to_string(),
+            })?;
             if !matches!(event.0, Event::Comment(..)) {
                 return Ok(event);
             }
@@ -118,7 +134,12 @@ impl<'a> Loader<'a> {
     }
 
     /// The node under `key`, which stands at `place`.
-    fn below(&mut self, key: Value, place: Span, event: (Event<'a>, Span)) -> Result<Value, YamlError> {
+    fn below(
+        &mut self,
+        key: Value,
+        place: Span,
+        event: (Event<'a>, Span),
+    ) -> Result<Value, YamlError> {
         self.path.push(key);
         if self.path.len() > DEPTH_MAX {
             return Err(at(place, format_args!("lists and maps nest deeper than {DEPTH_MAX}")));
@@ -133,21 +154,31 @@ impl<'a> Loader<'a> {
 
     fn node(&mut self, (event, place): (Event<'a>, Span)) -> Result<Value, YamlError> {
         let before = self.weight;
-        self.weight += NODE_BYTES + if let Event::Scalar(text, ..) = &event { text.len() } else { 0 };
+        self.weight +=
+            NODE_BYTES + if let Event::Scalar(text, ..) = &event { text.len() } else { 0 };
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
-                let (value, weight) = self.anchors.get(&anchor).ok_or_else(|| at(place, "found undefined alias"))?;
+                let (value, weight) =
+                    self.anchors.get(&anchor).ok_or_else(|| at(place, "found undefined alias"))?;
                 self.weight += weight;
                 if self.weight > WEIGHT_MAX {
-                    return Err(at(place, format_args!("aliases expand to more than {WEIGHT_MAX} bytes")));
+                    return Err(at(
+                        place,
+                        format_args!("aliases expand to more than {WEIGHT_MAX} bytes"),
+                    ));
                 }
                 return Ok(value.clone());
             }
             Event::Scalar(text, ScalarStyle::Plain, ..) if text.contains('\u{85}') => {
-                return Err(at(place, "U+0085 breaks the line in YAML 1.1: write it as \\N in double quotes"));
+                return Err(at(
+                    place,
+                    "U+0085 breaks the line in YAML 1.1: write it as \\N in double quotes",
+                ));
             }
             // With a sign it is read as octal.
-            Event::Scalar(text, ScalarStyle::Plain, anchor, None) if self.octal && text.starts_with('0') => {
+            Event::Scalar(text, ScalarStyle::Plain, anchor, None)
+                if self.octal && text.starts_with('0') =>
+            {
                 (integer(&format!("+{text}")).unwrap_or_else(|| resolve(&text)), anchor)
             }
             Event::Scalar(text, style, anchor, tag) => {
@@ -167,7 +198,11 @@ impl<'a> Loader<'a> {
                         event => items.push(self.below(items.len().into(), event.1, event)?),
                     }
                 }
-                (sequence(items, name_of(tag).as_deref()).map_err(|message| at(place, message))?, anchor)
+                (
+                    sequence(items, name_of(tag).as_deref())
+                        .map_err(|message| at(place, message))?,
+                    anchor,
+                )
             }
             // A set would have to be a value of its own; as a map it would print something else.
             Event::MappingStart(_, _, Some(tag)) if tag.suffix() == "set" => {
@@ -189,8 +224,11 @@ impl<'a> Loader<'a> {
             let (event, key_place) = self.event()?;
             let (key, merge) = match event {
                 Event::MappingEnd => break,
-                // In YAML 1.1 both have tags of their own; Salt takes the second for text, but only as a key.
-                Event::Scalar(text, ScalarStyle::Plain, _, None) if ["<<", "="].contains(&&*text) => {
+                // In YAML 1.1 both have tags of their own; Salt takes the second for text, but only
+                // as a key.
+                Event::Scalar(text, ScalarStyle::Plain, _, None)
+                    if ["<<", "="].contains(&&*text) =>
+                {
                     (Value::from(&*text), &*text == "<<")
                 }
                 // Before it is read: keys within keys would nest without a bound.
@@ -204,7 +242,9 @@ impl<'a> Loader<'a> {
             let value = self.below(key.clone(), key_place, event)?;
             if merge {
                 merged.extend(
-                    merge_list(value).ok_or_else(|| at(key_place, "expected a map, or a list of maps, to merge"))?,
+                    merge_list(value).ok_or_else(|| {
+                        at(key_place, "expected a map, or a list of maps, to merge")
+                    })?,
                 );
             } else if own.insert(key.clone(), value).is_some() {
                 return Err(at(key_place, format_args!("found conflicting ID '{key}'")));
@@ -215,7 +255,8 @@ impl<'a> Loader<'a> {
         }
         // Merged keys come first. Own ones win, but two merged maps must not share a key.
         let mut all = IndexMap::new();
-        for (key, value) in merged.iter().flat_map(pairs).filter(|(key, _)| !own.contains_key(key)) {
+        for (key, value) in merged.iter().flat_map(pairs).filter(|(key, _)| !own.contains_key(key))
+        {
             if all.insert(key.clone(), value).is_some() {
                 return Err(at(place, format_args!("found conflicting ID '{key}'")));
             }
@@ -245,8 +286,15 @@ fn sequence(items: Vec<Value>, tag: Option<&str>) -> Result<Value, String> {
     match tag.map(|tag| tag.strip_prefix(TAG).unwrap_or(tag)) {
         None | Some("seq") => Ok(List::value(items)),
         Some("omap" | "pairs") => {
-            let pair = |item: &Value| pairs(item).into_iter().next().map(|(key, value)| tuple([key, value]));
-            items.iter().map(pair).collect::<Option<_>>().map(List::value).ok_or_else(|| "expected single pairs".into())
+            let pair = |item: &Value| {
+                pairs(item).into_iter().next().map(|(key, value)| tuple([key, value]))
+            };
+            items
+                .iter()
+                .map(pair)
+                .collect::<Option<_>>()
+                .map(List::value)
+                .ok_or_else(|| "expected single pairs".into())
         }
         Some(tag) => Err(format!("could not determine a constructor for the tag '{tag}'")),
     }
@@ -266,7 +314,9 @@ fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
     match tag.strip_prefix(TAG) {
         Some("str" | "timestamp" | "python/unicode") => Ok(Value::from(text)),
         Some("int") => integer(text).ok_or_else(wrong),
-        Some("float") => float(text).or_else(|| text.parse().ok()).map(Value::from).ok_or_else(wrong),
+        Some("float") => {
+            float(text).or_else(|| text.parse().ok()).map(Value::from).ok_or_else(wrong)
+        }
         Some("bool") => boolean(text).map(Value::from).ok_or_else(wrong),
         Some("null") => Ok(Value::from(())),
         Some("binary") => decode(text).map(Value::from_bytes).ok_or_else(wrong),
@@ -310,12 +360,15 @@ fn integer(text: &str) -> Option<Value> {
     let signed = digits.len() < text.len();
     let number = |digits: &str, radix: u32| {
         let clean = digits.replace('_', "");
-        (!digits.starts_with(['+', '-'])).then(|| i128::from_str_radix(&clean, radix).ok()).flatten()
+        (!digits.starts_with(['+', '-']))
+            .then(|| i128::from_str_radix(&clean, radix).ok())
+            .flatten()
     };
     let value = match digits.as_bytes() {
         [b'0', b'x', rest @ ..] if !rest.is_empty() => number(&digits[2..], 16)?,
         [b'0', b'b', rest @ ..] if !rest.is_empty() => number(&digits[2..], 2)?,
-        // What YAML 1.1 calls octal. Salt drops the zeros and reads the rest as a decimal, but only where there is no sign.
+        // What YAML 1.1 calls octal. Salt drops the zeros and reads the rest as a decimal, but only
+        // where there is no sign.
         [b'0', _, ..] if digits.bytes().all(|c| matches!(c, b'0'..=b'7' | b'_')) => {
             let rest = digits.trim_start_matches(['0', '_']);
             if rest.is_empty() { 0 } else { number(rest, if signed { 8 } else { 10 })? }
@@ -350,9 +403,11 @@ fn float(text: &str) -> Option<f64> {
         _ => {}
     }
     let (whole, rest) = number.split_once('.')?;
-    let (fraction, exponent) = rest.split_once(['e', 'E']).map_or((rest, None), |(a, b)| (a, Some(b)));
+    let (fraction, exponent) =
+        rest.split_once(['e', 'E']).map_or((rest, None), |(a, b)| (a, Some(b)));
     let digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit() || c == b'_');
-    let exponent_fits = exponent.is_none_or(|e| e.len() > 1 && e.starts_with(['+', '-']) && digits(&e[1..]));
+    let exponent_fits =
+        exponent.is_none_or(|e| e.len() > 1 && e.starts_with(['+', '-']) && digits(&e[1..]));
     if !digits(fraction) || !exponent_fits {
         return None;
     }
@@ -365,7 +420,8 @@ fn float(text: &str) -> Option<f64> {
             .map(|total| sign * (total as f64 + fraction_value));
     }
     // Without a digit before the dot there must be one after it, and no sign.
-    let bare = whole.is_empty() && (number.len() < text.len() || !fraction.starts_with(|c: char| c.is_ascii_digit()));
+    let bare = whole.is_empty()
+        && (number.len() < text.len() || !fraction.starts_with(|c: char| c.is_ascii_digit()));
     if bare || !digits(whole) || whole.starts_with('_') {
         return None;
     }

@@ -15,14 +15,21 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn new(by_place: Vec<Value>, by_name: Vec<(String, Value)>) -> Self {
-        Self { unread: RefCell::new(by_name.iter().map(|(name, _)| name.clone()).collect()), by_place, by_name }
+        Self {
+            unread: RefCell::new(by_name.iter().map(|(name, _)| name.clone()).collect()),
+            by_place,
+            by_name,
+        }
     }
 
     /// From minijinja's form, in which the last value may hold the named ones.
     pub(super) fn of(values: &[Value]) -> Self {
         let mut by_place = values.to_vec();
         let by_name = by_place.pop_if(|last| last.is_kwargs()).unwrap_or_default();
-        Self::new(by_place, pairs(&by_name).into_iter().map(|(name, value)| (text(&name), value)).collect())
+        Self::new(
+            by_place,
+            pairs(&by_name).into_iter().map(|(name, value)| (text(&name), value)).collect(),
+        )
     }
 
     pub(super) fn get(&self, place: usize, name: &str) -> Option<Value> {
@@ -46,7 +53,9 @@ impl Arguments {
     }
 
     pub(super) fn text_or(&self, place: usize, name: &str, default: &str) -> String {
-        self.get(place, name).filter(|value| !value.is_none()).map_or_else(|| default.into(), |value| text(&value))
+        self.get(place, name)
+            .filter(|value| !value.is_none())
+            .map_or_else(|| default.into(), |value| text(&value))
     }
 
     pub(super) fn flag(&self, place: usize, name: &str, default: bool) -> bool {
@@ -61,7 +70,8 @@ impl Arguments {
         self.text_or(place, "delimiter", ":")
     }
 
-    /// Refuses named arguments that were not read: ignoring one would give another result than Salt's.
+    /// Refuses named arguments that were not read: ignoring one would give another result than
+    /// Salt's.
     pub(super) fn end(&self) -> Result<(), Error> {
         self.unread
             .borrow()

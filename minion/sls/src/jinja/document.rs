@@ -32,17 +32,21 @@ impl Document {
         Rendered::new("", String::new(), Vec::new()).with(data, KeyLines::new())
     }
 
-    /// Data that a foreign renderer made of `source`. An ID stands at the first line that spells it out.
+    /// Data that a foreign renderer made of `source`. An ID stands at the first line that spells it
+    /// out.
     pub(super) fn foreign(path: &str, source: &str, data: Value) -> Self {
         let line = |id: &str| {
             let spellings = [format!("'{id}'"), format!("\"{id}\""), format!("{id}:")];
             source.lines().position(|line| spellings.iter().any(|spelling| line.contains(spelling)))
         };
-        let keys = pairs(&data).into_iter().filter_map(|(id, _)| Some((vec![id.to_string()], line(id.as_str()?)? + 1)));
+        let keys = pairs(&data)
+            .into_iter()
+            .filter_map(|(id, _)| Some((vec![id.to_string()], line(id.as_str()?)? + 1)));
         Rendered::new(path, String::new(), Vec::new()).with(data, keys.collect())
     }
 
-    /// Where a key of the first or second level stands. The output of a macro stands where the macro is called.
+    /// Where a key of the first or second level stands. The output of a macro stands where the
+    /// macro is called.
     pub fn place(&self, keys: &[&str]) -> Place {
         self.place_among(&self.keys, keys)
     }
@@ -53,8 +57,12 @@ impl Document {
     }
 
     fn place_among(&self, lines: &KeyLines, keys: &[&str]) -> Place {
-        let line = |keys: &[&str]| lines.get(&keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>());
-        self.rendered.place((1..=keys.len()).rev().find_map(|depth| line(&keys[..depth])).copied().unwrap_or(1))
+        let line = |keys: &[&str]| {
+            lines.get(&keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>())
+        };
+        self.rendered.place(
+            (1..=keys.len()).rev().find_map(|depth| line(&keys[..depth])).copied().unwrap_or(1),
+        )
     }
 
     /// Its text, and the parts of it that expressions printed, in order.
@@ -81,7 +89,9 @@ impl Document {
         match get(&self.data, key) {
             None => Ok(Vec::new()),
             Some(list) if list.kind() == ValueKind::Seq => Ok(items(&list)),
-            Some(_) => Err(self.place(&[key]).refuse(format!("'{key}' takes a list, with a dash before each item"))),
+            Some(_) => Err(self
+                .place(&[key])
+                .refuse(format!("'{key}' takes a list, with a dash before each item"))),
         }
     }
 }
@@ -97,14 +107,18 @@ impl Rendered {
 
     pub(super) fn into_yaml(self) -> Result<Document, Error> {
         let loaded = yaml::load_with_lines(&self.text, true);
-        let (data, keys) = loaded.map_err(|error| self.place(error.line).refuse(format!("YAML: {}", error.message)))?;
+        let (data, keys) = loaded
+            .map_err(|error| self.place(error.line).refuse(format!("YAML: {}", error.message)))?;
         Ok(self.with(data, keys))
     }
 
     pub(super) fn into_json(self) -> Result<Document, Error> {
-        let json = serde_json::from_str(if self.text.trim().is_empty() { "{}" } else { &self.text });
-        let json = json.map_err(|error| self.place(error.line()).refuse(format!("JSON: {error}")))?;
-        let keys = yaml::load_with_lines(&self.text, false).map(|(_, keys)| keys).unwrap_or_default();
+        let json =
+            serde_json::from_str(if self.text.trim().is_empty() { "{}" } else { &self.text });
+        let json =
+            json.map_err(|error| self.place(error.line()).refuse(format!("JSON: {error}")))?;
+        let keys =
+            yaml::load_with_lines(&self.text, false).map(|(_, keys)| keys).unwrap_or_default();
         Ok(self.with(from_json(&json, false), keys))
     }
 
@@ -115,11 +129,17 @@ impl Rendered {
 
     /// The source of a line of the output.
     fn place(&self, line: usize) -> Place {
-        let offset = self.lines.get(line.saturating_sub(1)).or(self.lines.last()).copied().unwrap_or(0);
+        let offset =
+            self.lines.get(line.saturating_sub(1)).or(self.lines.last()).copied().unwrap_or(0);
         let before = self.spans.partition_point(|span| span.output_range().start <= offset);
-        let Some(span) = self.spans[..before].last() else { return Place { file: self.path.clone(), line } };
-        let verbatim =
-            if span.kind() == OutputSpanKind::Raw { &self.text[span.output_range().start..offset] } else { "" };
+        let Some(span) = self.spans[..before].last() else {
+            return Place { file: self.path.clone(), line };
+        };
+        let verbatim = if span.kind() == OutputSpanKind::Raw {
+            &self.text[span.output_range().start..offset]
+        } else {
+            ""
+        };
         Place { file: file_of(span.name()), line: span.line() + verbatim.matches('\n').count() }
     }
 }

@@ -1,7 +1,7 @@
 //! Encrypted data in SLS: the renderer `gpg`, and files that sops wrote.
 //!
-//! **Invariants.** What cannot be decrypted is an error: ciphertext never passes for the value. Only messages that stand in
-//! the tree are decrypted.
+//! **Invariants.** What cannot be decrypted is an error: ciphertext never passes for the value.
+//! Only messages that stand in the tree are decrypted.
 
 use super::document::Rendered;
 use super::{Document, Renderer, provenance};
@@ -37,15 +37,19 @@ pub(super) fn is_sops(source: &str) -> bool {
     source.contains("\nsops:\n") && source.contains("mac: ENC[")
 }
 
-/// Refuses a file of sops with other keys than those of age and pgp: sops would call the servers that its author names.
+/// Refuses a file of sops with other keys than those of age and pgp: sops would call the servers
+/// that its author names.
 pub fn check_sops_keys(file: &str) -> Result<(), Error> {
     // The parser of sops ends a comment at these, and would see keys that ours does not.
     if file.contains(['\u{85}', '\u{2028}', '\u{2029}']) {
-        return Err(Error::other("sops: the file has a line break of Unicode: write it as an escape"));
+        return Err(Error::other(
+            "sops: the file has a line break of Unicode: write it as an escape",
+        ));
     }
     let entries = pairs(&load(file, false).map_err(Error::other)?);
-    let mut own =
-        entries.iter().filter(|(key, _)| text(key).eq_ignore_ascii_case("sops") || key.kind() == ValueKind::Bytes);
+    let mut own = entries.iter().filter(|(key, _)| {
+        text(key).eq_ignore_ascii_case("sops") || key.kind() == ValueKind::Bytes
+    });
     own.try_for_each(|(_, keys)| check_key_group(keys)).map_err(Error::other)
 }
 
@@ -56,7 +60,8 @@ fn check_key_group(group: &Value) -> Result<(), String> {
             items(keys).iter().try_for_each(check_key_group)?;
         } else if !SOPS_LOCAL.iter().any(|pattern| fits(pattern, &name)) {
             return Err(format!(
-                "sops: the master would call a server for '{name}': use age or pgp, or set `pillar_host_access: true` on all masters"
+                "sops: the master would call a server for '{name}': use age or pgp, \
+                 or set `pillar_host_access: true` on all masters"
             ));
         }
     }
@@ -68,19 +73,25 @@ impl Renderer {
     pub(super) fn sops_document(&self, path: &str, source: &str) -> Result<Document, Error> {
         let place = Place { file: path.into(), line: 1 };
         let keys = self.0.host.decrypter();
-        let keys = keys.ok_or_else(|| place.refuse("sops is decrypted only in the pillar of masters"))?;
+        let keys =
+            keys.ok_or_else(|| place.refuse("sops is decrypted only in the pillar of masters"))?;
         let plain = keys.sops(source).map_err(|cause| place.refuse(cause))?;
         Rendered::new(path, String::from_utf8_lossy(&plain).into_owned(), Vec::new()).into_yaml()
     }
 }
 
 /// Replaces the messages in the values of a document that came through `pipe`.
-pub(super) fn gpg(mut document: Document, keys: &dyn Decrypt, pipe: &str) -> Result<Document, Error> {
+pub(super) fn gpg(
+    mut document: Document,
+    keys: &dyn Decrypt,
+    pipe: &str,
+) -> Result<Document, Error> {
     let is_literal = matches!(pipe.trim(), "yaml" | "json");
     let open = |body: &str| -> Result<Vec<u8>, String> {
-        let body = provenance::verified(body)
-            .or(is_literal.then_some(body))
-            .ok_or("gpg: this message does not come from a file of the pillar: write it here, or import its file")?;
+        let body = provenance::verified(body).or(is_literal.then_some(body)).ok_or(
+            "gpg: this message does not come from a file of the pillar: write it here, \
+             or import its file",
+        )?;
         keys.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
     };
     document.data = decrypt(&document, &document.data, &[], &open)?;
@@ -90,15 +101,25 @@ pub(super) fn gpg(mut document: Document, keys: &dyn Decrypt, pipe: &str) -> Res
 /// Gives the plain text for the body of a message.
 type Open<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 
-fn decrypt(document: &Document, value: &Value, path: &[&str], open: Open<'_>) -> Result<Value, Error> {
+fn decrypt(
+    document: &Document,
+    value: &Value,
+    path: &[&str],
+    open: Open<'_>,
+) -> Result<Value, Error> {
     let below = |key: &str, value: &Value| decrypt(document, value, &[path, &[key]].concat(), open);
     Ok(match (value.kind(), value.as_str()) {
         (ValueKind::Map, _) => {
-            let entries = pairs(value).into_iter().map(|(key, value)| Ok((key.clone(), below(&text(&key), &value)?)));
+            let entries = pairs(value)
+                .into_iter()
+                .map(|(key, value)| Ok((key.clone(), below(&text(&key), &value)?)));
             Map::value(entries.collect::<Result<_, Error>>()?, true)
         }
         (ValueKind::Seq, _) => {
-            let items = items(value).into_iter().enumerate().map(|(number, item)| below(&number.to_string(), &item));
+            let items = items(value)
+                .into_iter()
+                .enumerate()
+                .map(|(number, item)| below(&number.to_string(), &item));
             List::value(items.collect::<Result<_, _>>()?)
         }
         (_, Some(text)) if text.contains(PGP_BEGIN) => {
@@ -118,5 +139,6 @@ fn messages(mut text: &str, open: Open<'_>) -> Result<Value, String> {
     }
     plain.extend(text.bytes());
     while plain.pop_if(|last| *last == b'\n').is_some() {}
-    Ok(String::from_utf8(plain).map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
+    Ok(String::from_utf8(plain)
+        .map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
 }

@@ -59,21 +59,30 @@ pub struct Foreign<'a> {
 }
 
 impl Renderer {
-    /// Renders through `pipe`; the source of `sls` lacks the text of its first line. Jinja at the head of a pipe is ours, so
-    /// that its imports come from this tree.
+    /// Renders through `pipe`; the source of `sls` lacks the text of its first line. Jinja at the
+    /// head of a pipe is ours, so that its imports come from this tree.
     pub(super) fn foreign(&self, pipe: &str, sls: Foreign<'_>) -> Result<Document, Error> {
         let source = match pipe.split_once('|').filter(|(first, _)| first.trim() == "jinja") {
             Some((_, rest)) => {
-                format!("#!{rest}\n{}", self.as_sls(sls.environment, sls.sls, sls.path, sls.source, sls.names)?.text)
+                format!(
+                    "#!{rest}\n{}",
+                    self.as_sls(sls.environment, sls.sls, sls.path, sls.source, sls.names)?.text
+                )
             }
             None => format!("#!{pipe}\n{}", sls.source.strip_prefix('\n').unwrap_or(sls.source)),
         };
         let place = Place { file: sls.path.into(), line: 1 };
         let data = self.0.host.render(&self.0.minion, &Foreign { source: &source, ..sls });
         let Some(data) = data else {
-            return Err(Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'")).at(&place));
+            return Err(
+                Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'")).at(&place)
+            );
         };
-        Ok(Document::foreign(sls.path, sls.source, from_json(&data.map_err(|cause| place.refuse(cause))?, true)))
+        Ok(Document::foreign(
+            sls.path,
+            sls.source,
+            from_json(&data.map_err(|cause| place.refuse(cause))?, true),
+        ))
     }
 
     /// Whether the host says that a state module may react to `watch`.
@@ -88,13 +97,17 @@ pub(super) fn add_filters(environment: &mut Environment<'_>) {
             let host = current_host()?;
             let function = format!("__filter__.{name}");
             if !host.has(&function) {
-                return Err(Error::not_built_in(Feature::Other, format!("the filter '{name}'")).into_jinja());
+                return Err(Error::not_built_in(Feature::Other, format!("the filter '{name}'"))
+                    .into_jinja());
             }
             values.push(named.into());
             let given = Arguments::of(&values);
             let arguments = given.by_place.iter().map(to_json).collect();
-            let keywords = given.by_name.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
-            let returned = host.call(Invocation { function, arguments, keywords }).map_err(Error::into_jinja)?;
+            let keywords =
+                given.by_name.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
+            let returned = host
+                .call(Invocation { function, arguments, keywords })
+                .map_err(Error::into_jinja)?;
             let result = from_json(&returned, false);
             secrets::follow(None, &values, &result);
             Ok(result)

@@ -1,4 +1,5 @@
-//! The global functions of templates: Jinja's and Salt's own, and those that [`super::rewrite`] makes templates call.
+//! The global functions of templates: Jinja's and Salt's own, and those that [`super::rewrite`]
+//! makes templates call.
 
 use super::arguments::Arguments;
 use super::{filters, rewrite};
@@ -13,7 +14,8 @@ use std::sync::Arc;
 /// The variable that holds the globals and all that the outermost template was given.
 pub(super) const NAMES: &str = "__names";
 
-/// Variables and their values; a later one hides an earlier one. They are too few to be worth hashing.
+/// Variables and their values; a later one hides an earlier one. They are too few to be worth
+/// hashing.
 pub(super) type Variables = Vec<(Value, Value)>;
 
 /// The context of a template, and the value of [`NAMES`] within it.
@@ -36,14 +38,21 @@ impl Object for Names {
         if [rewrite::CHANGEABLE, rewrite::ITERABLE, rewrite::ISOLATED].contains(&key) {
             return None;
         }
-        let given = self.given.iter().rfind(|(name, _)| name.as_str() == Some(key)).map(|(_, value)| value.clone());
-        given.or_else(|| self.jinja.globals().find(|(name, _)| *name == key).map(|(_, value)| value))
+        let given = self
+            .given
+            .iter()
+            .rfind(|(name, _)| name.as_str() == Some(key))
+            .map(|(_, value)| value.clone());
+        given
+            .or_else(|| self.jinja.globals().find(|(name, _)| *name == key).map(|(_, value)| value))
     }
 }
 
 pub(super) fn add(jinja: &mut Environment<'_>) {
     jinja.add_function(rewrite::CHANGEABLE, |value: Value| changeable(&value));
-    jinja.add_function(rewrite::ISOLATED, |name: String| format!("{name}{}", rewrite::ISOLATED_MARK));
+    jinja.add_function(rewrite::ISOLATED, |name: String| {
+        format!("{name}{}", rewrite::ISOLATED_MARK)
+    });
     jinja.add_function(rewrite::LOAD, |kind: String, text: String| filters::read(&kind, &text));
     jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(Variadic(inner)));
     jinja.add_function(rewrite::ITERABLE, |value: Value| {
@@ -72,7 +81,9 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
         if !right.is_true() {
             return Err(error("modulo by zero"));
         }
-        if let (true, Some(a), Some(b)) = (left.is_integer() && right.is_integer(), left.as_i64(), right.as_i64()) {
+        if let (true, Some(a), Some(b)) =
+            (left.is_integer() && right.is_integer(), left.as_i64(), right.as_i64())
+        {
             let a = i128::from(a);
             let b = i128::from(b);
             return Ok((((a % b + b) % b) as i64).into());
@@ -86,7 +97,8 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
     let conversions = parts.iter().flat_map(|part| part.split('%').skip(1));
     for (conversion, value) in conversions.zip(&mut values) {
         if conversion.starts_with('r')
-            || (conversion.starts_with('s') && matches!(value.kind(), ValueKind::Seq | ValueKind::Map))
+            || (conversion.starts_with('s')
+                && matches!(value.kind(), ValueKind::Seq | ValueKind::Map))
         {
             *value = repr(value).into();
         }
@@ -95,7 +107,8 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
     format(FormatStyle::Printf, &parts.join("%%"), &values).map(Value::from)
 }
 
-/// A macro that reads `varargs` or `kwargs`. They are its last two parameters, and get the surplus arguments.
+/// A macro that reads `varargs` or `kwargs`. They are its last two parameters, and get the surplus
+/// arguments.
 #[derive(Debug)]
 struct Variadic(Value);
 
@@ -105,11 +118,13 @@ impl Object for Variadic {
     }
 
     fn call(self: &Arc<Self>, state: &mut State<'_, '_>, values: &[Value]) -> Result<Value, Error> {
-        let parameters: Vec<String> = items(&self.0.get_attr("arguments")?).iter().map(text).collect();
+        let parameters: Vec<String> =
+            items(&self.0.get_attr("arguments")?).iter().map(text).collect();
         let Arguments { mut by_place, by_name, .. } = Arguments::of(values);
         let varargs = by_place.split_off(by_place.len().min(parameters.len().saturating_sub(2)));
-        let (mut named, kwargs): (Vec<_>, Vec<_>) =
-            by_name.into_iter().partition(|(name, _)| name == "caller" || parameters.contains(name));
+        let (mut named, kwargs): (Vec<_>, Vec<_>) = by_name
+            .into_iter()
+            .partition(|(name, _)| name == "caller" || parameters.contains(name));
         named.extend([("varargs".into(), tuple(varargs)), ("kwargs".into(), map_of(kwargs))]);
         by_place.push(Kwargs::from_iter(named).into());
         self.0.call(state, &by_place)

@@ -5,8 +5,15 @@ use crate::data::{Value, ValueKind, error, iterate, list_of, text, tuple};
 use minijinja::{Error, ErrorKind, State};
 use minijinja_contrib::pycompat::unknown_method_callback;
 
-pub(super) fn call(state: &mut State<'_, '_>, value: &Value, method: &str, values: &[Value]) -> Result<Value, Error> {
-    let Some(own) = value.as_str() else { return unknown_method_callback(state, value, method, values) };
+pub(super) fn call(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    method: &str,
+    values: &[Value],
+) -> Result<Value, Error> {
+    let Some(own) = value.as_str() else {
+        return unknown_method_callback(state, value, method, values);
+    };
     let arguments = Arguments::of(values);
     let width = || arguments.number(0, "width", 0);
     let fill = || arguments.text_or(1, "fillchar", " ");
@@ -14,7 +21,11 @@ pub(super) fn call(state: &mut State<'_, '_>, value: &Value, method: &str, value
     Ok(match method {
         "partition" | "rpartition" => {
             let between = text(&arguments.given(0, "sep").ok_or_else(|| error("empty separator"))?);
-            let cut = if method == "partition" { own.split_once(&between) } else { own.rsplit_once(&between) };
+            let cut = if method == "partition" {
+                own.split_once(&between)
+            } else {
+                own.rsplit_once(&between)
+            };
             let whole = if method == "partition" { [own, "", ""] } else { ["", "", own] };
             tuple(cut.map_or(whole, |(before, after)| [before, &between, after]).map(Value::from))
         }
@@ -32,15 +43,25 @@ pub(super) fn call(state: &mut State<'_, '_>, value: &Value, method: &str, value
         }
         "expandtabs" => expand_tabs(own, arguments.number(0, "tabsize", 8)).into(),
         "index" | "rindex" => {
-            let found = unknown_method_callback(state, value, &method.replace("index", "find"), values)?;
+            let found =
+                unknown_method_callback(state, value, &method.replace("index", "find"), values)?;
             found.as_usize().ok_or_else(|| error("substring not found"))?.into()
         }
         "encode" => Value::from_bytes(own.into()),
         "decode" if value.kind() == ValueKind::Bytes => own.into(),
-        "title" => own.split_inclusive(|c: char| !c.is_alphabetic()).map(capitalize).collect::<String>().into(),
+        "title" => own
+            .split_inclusive(|c: char| !c.is_alphabetic())
+            .map(capitalize)
+            .collect::<String>()
+            .into(),
         "swapcase" => {
-            let swap =
-                |c: char| if c.is_lowercase() { c.to_uppercase().to_string() } else { c.to_lowercase().to_string() };
+            let swap = |c: char| {
+                if c.is_lowercase() {
+                    c.to_uppercase().to_string()
+                } else {
+                    c.to_lowercase().to_string()
+                }
+            };
             own.chars().map(swap).collect::<String>().into()
         }
         "join" => {
@@ -48,10 +69,14 @@ pub(super) fn call(state: &mut State<'_, '_>, value: &Value, method: &str, value
             let parts: Option<Vec<&str>> = parts.iter().map(Value::as_str).collect();
             parts.ok_or_else(|| error("join takes text only"))?.join(own).into()
         }
-        "startswith" | "endswith" if values.iter().any(|value| value.kind() == ValueKind::Seq && !value.is_tuple()) => {
+        "startswith" | "endswith"
+            if values.iter().any(|value| value.kind() == ValueKind::Seq && !value.is_tuple()) =>
+        {
             return Err(error(format!("{method} takes text or a tuple of text, not a list")));
         }
-        "format" if values.iter().any(Value::is_undefined) => return Err(ErrorKind::UndefinedError.into()),
+        "format" if values.iter().any(Value::is_undefined) => {
+            return Err(ErrorKind::UndefinedError.into());
+        }
         _ => return unknown_method_callback(state, value, method, values),
     })
 }
@@ -89,7 +114,8 @@ fn split<'a>(own: &'a str, arguments: &Arguments, from_end: bool) -> Result<Vec<
             let mut parts = Vec::new();
             let mut rest = trim(own);
             while !rest.is_empty() {
-                let last = || rest.rsplit_once(char::is_whitespace).map(|(rest, word)| (word, rest));
+                let last =
+                    || rest.rsplit_once(char::is_whitespace).map(|(rest, word)| (word, rest));
                 let cut = if from_end { last() } else { rest.split_once(char::is_whitespace) };
                 let (word, others) = cut.filter(|_| parts.len() + 1 < most).unwrap_or((rest, ""));
                 parts.push(word);

@@ -5,7 +5,10 @@
 //!                           │ filters · methods · salt[…]: built-in functions, or the Host's
 //! ```
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "the kinds of values are an open enum of minijinja")]
+#![allow(
+    clippy::wildcard_enum_match_arm,
+    reason = "the kinds of values are an open enum of minijinja"
+)]
 
 mod arguments;
 mod document;
@@ -51,11 +54,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use untrusted::Untrusted;
 
-/// How deep renderings may nest through functions such as `slsutil.renderer`, which minijinja does not count.
+/// How deep renderings may nest through functions such as `slsutil.renderer`, which minijinja does
+/// not count.
 const DEPTH_MAX: usize = 16;
 
 thread_local! {
-    /// The renderer of each rendering that is under way, the innermost last. Filters cannot hold it: they serve many minions.
+    /// The renderer of each rendering that is under way, the innermost last. Filters cannot hold
+    /// it: they serve many minions.
     static RENDERERS: RefCell<Vec<Renderer>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -64,7 +69,8 @@ fn current_renderer() -> Option<Renderer> {
 }
 
 fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
-    let renderer = current_renderer().ok_or_else(|| data::error("no template is being rendered"))?;
+    let renderer =
+        current_renderer().ok_or_else(|| data::error("no template is being rendered"))?;
     Ok(renderer.0.host.clone())
 }
 
@@ -99,7 +105,8 @@ pub trait Host: Send + Sync {
     fn decrypter(&self) -> Option<&dyn Decrypt> {
         None
     }
-    /// Hears of every file that a template imports or includes, also if it is [`Compiled`] already and not read again.
+    /// Hears of every file that a template imports or includes, also if it is [`Compiled`] already
+    /// and not read again.
     fn imports(&self, _environment: &str, _path: &str) {}
 }
 
@@ -114,7 +121,8 @@ pub struct Minion {
     pub options: Value,
 }
 
-/// Renders one tree for one minion. Later templates see what earlier ones changed in the pillar, so it serves one run.
+/// Renders one tree for one minion. Later templates see what earlier ones changed in the pillar, so
+/// it serves one run.
 #[derive(Clone)]
 pub struct Renderer(Arc<Inner>);
 
@@ -129,7 +137,8 @@ struct Inner {
     untrusted: Arc<Untrusted>,
 }
 
-/// The templates of a tree, each compiled when it is first needed. Renderers of many minions may share them.
+/// The templates of a tree, each compiled when it is first needed. Renderers of many minions may
+/// share them.
 pub struct Compiled {
     tree: Arc<dyn Tree>,
     /// Whether SLS are kept too. For a single minion only imports are worth their memory.
@@ -148,22 +157,43 @@ impl Compiled {
 
     /// Whether `source` is the file at `path`, and to be kept.
     fn keeps(&self, environment: &str, path: &str, source: &str) -> bool {
-        self.keeps_all && self.tree.read(environment, path).is_ok_and(|file| file.as_deref() == Some(source.as_bytes()))
+        self.keeps_all
+            && self
+                .tree
+                .read(environment, path)
+                .is_ok_and(|file| file.as_deref() == Some(source.as_bytes()))
     }
 }
 
 impl Renderer {
     /// A renderer with its own copy of the minion's data.
     pub fn new(tree: Arc<dyn Tree>, host: Arc<dyn Host>, minion: &Minion) -> Self {
-        Self::sharing(Arc::new(Compiled { keeps_all: false, ..Compiled::new(tree.clone()) }), tree, host, minion)
+        Self::sharing(
+            Arc::new(Compiled { keeps_all: false, ..Compiled::new(tree.clone()) }),
+            tree,
+            host,
+            minion,
+        )
     }
 
     /// The same with templates that others have compiled, from the same files as those of `tree`.
-    pub fn sharing(compiled: Arc<Compiled>, tree: Arc<dyn Tree>, host: Arc<dyn Host>, minion: &Minion) -> Self {
+    pub fn sharing(
+        compiled: Arc<Compiled>,
+        tree: Arc<dyn Tree>,
+        host: Arc<dyn Host>,
+        minion: &Minion,
+    ) -> Self {
         let [grains, pillar, pillar_of_sls, options] =
             [&minion.grains, &minion.pillar, &minion.pillar, &minion.options].map(deep_copy);
         let minion = Minion { grains, pillar, options };
-        Self(Arc::new(Inner { tree, host, minion, pillar_of_sls, compiled, untrusted: Arc::default() }))
+        Self(Arc::new(Inner {
+            tree,
+            host,
+            minion,
+            pillar_of_sls,
+            compiled,
+            untrusted: Arc::default(),
+        }))
     }
 
     /// A renderer whose templates begin with this one's data as it is now, and cannot change it.
@@ -186,10 +216,21 @@ impl Renderer {
         &self.0.minion.pillar
     }
 
-    /// An SLS by its name with dots; `None` if there is none. `names` is a map of further variables, or undefined.
-    pub fn sls(&self, environment: &str, sls: &str, names: &Value) -> Result<Option<Document>, Error> {
-        let found = self.tree().sls(environment, sls).map_err(|error| Place::default().refuse(error.to_string()))?;
-        found.map(|(path, source)| self.document(environment, sls, &path, &source, names)).transpose()
+    /// An SLS by its name with dots; `None` if there is none. `names` is a map of further
+    /// variables, or undefined.
+    pub fn sls(
+        &self,
+        environment: &str,
+        sls: &str,
+        names: &Value,
+    ) -> Result<Option<Document>, Error> {
+        let found = self
+            .tree()
+            .sls(environment, sls)
+            .map_err(|error| Place::default().refuse(error.to_string()))?;
+        found
+            .map(|(path, source)| self.document(environment, sls, &path, &source, names))
+            .transpose()
     }
 
     /// `source` as the SLS `sls` at `path`, through the renderers that its first line names.
@@ -212,9 +253,12 @@ impl Renderer {
         };
         let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| last.trim() == "gpg");
         let file = Foreign { environment, sls, path, source, names };
-        let Some(((pipe, _), keys)) = before_gpg.zip(self.0.host.decrypter()) else { return self.through(pipe, file) };
+        let Some(((pipe, _), keys)) = before_gpg.zip(self.0.host.decrypter()) else {
+            return self.through(pipe, file);
+        };
         encrypted::gpg(
-            self.tagging().through(pipe, Foreign { source: &provenance::tagged(source), ..file })?,
+            self.tagging()
+                .through(pipe, Foreign { source: &provenance::tagged(source), ..file })?,
             keys,
             pipe,
         )
@@ -222,7 +266,9 @@ impl Renderer {
 
     fn through(&self, pipe: &str, file: Foreign<'_>) -> Result<Document, Error> {
         let Foreign { environment, sls, path, source, names } = file;
-        let parse = |text: Rendered| if pipe.contains("json") { text.into_json() } else { text.into_yaml() };
+        let parse = |text: Rendered| {
+            if pipe.contains("json") { text.into_json() } else { text.into_yaml() }
+        };
         match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
             ["jinja", "yaml" | "json"] | ["yaml_jinja" | "json_jinja"] => {
                 let document = parse(self.as_sls(environment, sls, path, source, names)?)?;
@@ -239,8 +285,15 @@ impl Renderer {
         Ok(self.as_sls(environment, "", "", source, names)?.text)
     }
 
-    /// The text of a managed file, whose template `source` stands at `path`. `names` is a map of its variables.
-    pub fn file(&self, environment: &str, path: &str, source: &str, names: &Value) -> Result<String, Error> {
+    /// The text of a managed file, whose template `source` stands at `path`. `names` is a map of
+    /// its variables.
+    pub fn file(
+        &self,
+        environment: &str,
+        path: &str,
+        source: &str,
+        names: &Value,
+    ) -> Result<String, Error> {
         let mut all = self.names(environment, self.pillar());
         all.extend(pairs(names));
         Ok(self.render(environment, "jinja_env", path, source, all)?.text)
@@ -251,16 +304,25 @@ impl Renderer {
         functions::named(function).is_some()
     }
 
-    /// Runs an execution function that needs only tree, grains, pillar and options; `None` for any other.
+    /// Runs an execution function that needs only tree, grains, pillar and options; `None` for any
+    /// other.
     pub fn call(&self, environment: &str, call: &Invocation) -> Option<Result<Value, Error>> {
         let function = functions::named(&call.function)?;
         let by_place = call.arguments.iter().map(|value| from_json(value, false)).collect();
-        let by_name = call.keywords.iter().map(|(name, value)| (name.clone(), from_json(value, false))).collect();
+        let by_name = call
+            .keywords
+            .iter()
+            .map(|(name, value)| (name.clone(), from_json(value, false)))
+            .collect();
         let scope = functions::Scope { renderer: self, environment, function: &call.function };
-        Some(function(&scope, &Arguments::new(by_place, by_name)).map_err(|error| environment::from_jinja(&error)))
+        Some(
+            function(&scope, &Arguments::new(by_place, by_name))
+                .map_err(|error| environment::from_jinja(&error)),
+        )
     }
 
-    /// From now on, refuses a document in which a printed grain, or a value that the minion put into the mine, is more than one value.
+    /// From now on, refuses a document in which a printed grain, or a value that the minion put
+    /// into the mine, is more than one value.
     pub(crate) fn distrust_minion(&self) {
         self.0.untrusted.enable();
         self.0.untrusted.add(&self.0.minion.grains);
@@ -273,22 +335,43 @@ impl Renderer {
 
     pub(crate) fn matcher(&self) -> Matcher<'_> {
         let Minion { grains, pillar, .. } = &self.0.minion;
-        Matcher { id: data::text(&self.option("id")), grains, pillar, nodegroups: self.option("nodegroups") }
+        Matcher {
+            id: data::text(&self.option("id")),
+            grains,
+            pillar,
+            nodegroups: self.option("nodegroups"),
+        }
     }
 
     /// The SLS that a pattern at `place` means.
-    pub(crate) fn expand(&self, environment: &str, pattern: &str, place: &Place) -> Result<Vec<String>, Error> {
+    pub(crate) fn expand(
+        &self,
+        environment: &str,
+        pattern: &str,
+        place: &Place,
+    ) -> Result<Vec<String>, Error> {
         self.tree().expand(environment, pattern).map_err(|error| place.refuse(error.to_string()))
     }
 
-    fn as_sls(&self, environment: &str, sls: &str, path: &str, source: &str, given: &Value) -> Result<Rendered, Error> {
+    fn as_sls(
+        &self,
+        environment: &str,
+        sls: &str,
+        path: &str,
+        source: &str,
+        given: &Value,
+    ) -> Result<Rendered, Error> {
         let mut names = self.names(environment, &self.0.pillar_of_sls);
         names.extend([("sls".into(), sls.into()), ("proxy".into(), map_of::<&str>([]))]);
         if !path.is_empty() {
             let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
-            let spellings = [("slspath", "/"), ("slsdotpath", "."), ("slscolonpath", ":"), ("sls_path", "_")];
-            names.extend(spellings.map(|(name, sign)| (name.into(), dir.replace('/', sign).into())));
-            names.extend(environment::own_place(path).map(|(name, value)| (name.into(), value.into())));
+            let spellings =
+                [("slspath", "/"), ("slsdotpath", "."), ("slscolonpath", ":"), ("sls_path", "_")];
+            names
+                .extend(spellings.map(|(name, sign)| (name.into(), dir.replace('/', sign).into())));
+            names.extend(
+                environment::own_place(path).map(|(name, value)| (name.into(), value.into())),
+            );
         }
         names.extend(pairs(given));
         self.render(environment, "jinja_sls_env", path, source, names)
@@ -317,27 +400,37 @@ impl Renderer {
             if source.contains('\r') { source.replace("\r\n", "\n").into() } else { source.into() };
         let path = if path.is_empty() { "(text)" } else { path };
         let at = |line| Place { file: path.into(), line };
-        let own = source.lines().next().and_then(|line| data::load(line.strip_prefix("#jinja2:")?, false).ok());
+        let own = source
+            .lines()
+            .next()
+            .and_then(|line| data::load(line.strip_prefix("#jinja2:")?, false).ok());
         let syntax = own.unwrap_or_else(|| self.option(syntax));
-        let settings = Settings::new(environment, &syntax, self.option("allow_undefined").is_true());
+        let settings =
+            Settings::new(environment, &syntax, self.option("allow_undefined").is_true());
         let jinja = self.environment(settings.map_err(|cause| at(1).refuse(cause))?);
-        let kept = self.0.compiled.keeps(environment, path, &source).then(|| jinja.get_template(path));
+        let kept =
+            self.0.compiled.keeps(environment, path, &source).then(|| jinja.get_template(path));
         let rewritten;
         let template = if let Some(Ok(kept)) = kept {
             Ok(kept)
         } else {
-            rewritten = rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
+            rewritten =
+                rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
         let names = globals::Names { given: names, jinja: Arc::clone(&jinja) };
         if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
-            return Err(at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep")));
+            return Err(
+                at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep"))
+            );
         }
         RENDERERS.with_borrow_mut(|renderers| renderers.push(self.clone()));
-        let rendered = template.and_then(|template| template.render_with_spans(Value::from_object(names)));
+        let rendered =
+            template.and_then(|template| template.render_with_spans(Value::from_object(names)));
         RENDERERS.with_borrow_mut(Vec::pop);
         let (mut text, spans) = rendered.map_err(|error| environment::located(&error, path))?;
-        // Jinja drops the last line break of every template, and Salt puts that of the outermost one back.
+        // Jinja drops the last line break of every template, and Salt puts that of the outermost
+        // one back.
         if source.ends_with('\n') {
             text.push('\n');
         }

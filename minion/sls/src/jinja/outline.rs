@@ -1,10 +1,13 @@
-//! Keeps what an expression prints from adding to the includes or the top file of a pillar, and a grain from adding to any key.
+//! Keeps what an expression prints from adding to the includes or the top file of a pillar, and a
+//! grain from adding to any key.
 //!
-//! A printed grain is YAML that a minion wrote: `x\ninclude: [db]` would fetch the files of others. The *outline* of a document
-//! is its text with a placeholder for each such output, and so has the structure that the author wrote. The data has to fit it.
-//! For includes and top files every expression gets a placeholder. For all other keys only the [`Untrusted`] texts do.
+//! A printed grain is YAML that a minion wrote: `x\ninclude: [db]` would fetch the files of others.
+//! The *outline* of a document is its text with a placeholder for each such output, and so has the
+//! structure that the author wrote. The data has to fit it. For includes and top files every
+//! expression gets a placeholder. For all other keys only the [`Untrusted`] texts do.
 //!
-//! **Caveats.** Where the author lets an expression name an SLS, it may name any. [`crate::pillar::exposed`] finds those places.
+//! **Caveats.** Where the author lets an expression name an SLS, it may name any.
+//! [`crate::pillar::exposed`] finds those places.
 
 use super::untrusted::Untrusted;
 use super::{Document, current_renderer};
@@ -15,11 +18,13 @@ use std::ops::Range;
 
 const INCLUDE: &str = "include";
 
-/// Begins a placeholder. Its [`Stands`] follows, then a number so that keys stay distinct, and an underscore.
+/// Begins a placeholder. Its [`Stands`] follows, then a number so that keys stay distinct, and an
+/// underscore.
 const PLACEHOLDER: &str = "__printed";
 
-const MORE_THAN_A_VALUE: &str = "a printed grain or mine value changes the structure of the YAML: print it with `| json`, \
-    or with `| load_yaml | json` if it is meant to hold a list or map";
+const MORE_THAN_A_VALUE: &str = "a printed grain or mine value changes the structure of the YAML: \
+                                 print it with `| json`, or with `| load_yaml | \
+                                 json` if it is meant to hold a list or map";
 
 /// What a placeholder may stand for where it is a whole value.
 #[derive(Clone, Copy)]
@@ -44,7 +49,8 @@ impl Stands {
 /// A part of a text that the outline has a placeholder for.
 type Gap = (Range<usize>, Stands);
 
-/// Refuses `data`, which a template has read from `text`, if an untrusted part of that text is more than one value.
+/// Refuses `data`, which a template has read from `text`, if an untrusted part of that text is more
+/// than one value.
 pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Error> {
     let Some(renderer) = current_renderer() else { return Ok(()) };
     let untrusted = &renderer.0.untrusted;
@@ -56,12 +62,14 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
         return Err(error(MORE_THAN_A_VALUE));
     }
 
-    // A template that loads a grain as a whole wants its structure. The texts within that are still the minion's.
+    // A template that loads a grain as a whole wants its structure. The texts within that are still
+    // the minion's.
     if untrusted.contains(text) || untrusted.contains(text.trim()) {
         untrusted.add(data);
     }
 
-    let gaps: Vec<Gap> = untrusted.find_parts(text).into_iter().map(|part| (part, Stands::ForScalar)).collect();
+    let gaps: Vec<Gap> =
+        untrusted.find_parts(text).into_iter().map(|part| (part, Stands::ForScalar)).collect();
     let outline = fitting_outline(text, &gaps, data).ok_or_else(|| error(MORE_THAN_A_VALUE))?;
     distrust_printed_values(&outline, data, untrusted);
     Ok(())
@@ -69,7 +77,8 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
 
 /// Notes the scalars of `data` that stand where `outline` has a placeholder.
 ///
-/// Reading has undone their quotes and escapes, so they may be texts that are not noted yet. A template can print them again.
+/// Reading has undone their quotes and escapes, so they may be texts that are not noted yet. A
+/// template can print them again.
 fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &Untrusted) {
     if outline.as_str().is_some_and(|text| text.contains(PLACEHOLDER)) {
         if data.as_object().is_none() {
@@ -87,7 +96,8 @@ fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &Untrusted)
     }
 }
 
-/// Reads `text` with a placeholder in each gap. Returns the result if `data`, which was read from `text` itself, has that structure.
+/// Reads `text` with a placeholder in each gap. Returns the result if `data`, which was read from
+/// `text` itself, has that structure.
 ///
 /// Without gaps there is nothing to compare, and the result is undefined.
 fn fitting_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
@@ -108,7 +118,9 @@ fn fitting_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
     }
 
     // A document of comments alone is an empty map.
-    load(&outline, false).ok().filter(|written| fits(written, data) || (written.is_none() && !data.is_true()))
+    load(&outline, false)
+        .ok()
+        .filter(|written| fits(written, data) || (written.is_none() && !data.is_true()))
 }
 
 /// Returns whether a gap of `text` names an anchor of `outline`.
@@ -116,7 +128,9 @@ fn fitting_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
 /// An alias is one value, but it may be one that a template loads and does not give to this minion.
 fn has_alias(text: &str, gaps: &[Gap], outline: &str) -> bool {
     fn name_at_start(rest: &str) -> &str {
-        rest.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-').next().unwrap_or_default()
+        rest.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-')
+            .next()
+            .unwrap_or_default()
     }
 
     let anchors: HashSet<&str> =
@@ -128,7 +142,8 @@ fn has_alias(text: &str, gaps: &[Gap], outline: &str) -> bool {
 }
 
 impl Document {
-    /// Refuses a document in which an untrusted text adds, removes or changes anything but the one value that it is printed into.
+    /// Refuses a document in which an untrusted text adds, removes or changes anything but the one
+    /// value that it is printed into.
     pub(super) fn check_untrusted(&self, untrusted: &Untrusted) -> Result<(), Error> {
         let (text, printed) = self.printed();
         let mut gaps: Vec<Gap> = Vec::new();
@@ -147,8 +162,10 @@ impl Document {
             return Ok(());
         }
 
-        // Each try parses the text again, so only the first gaps are tried in the search for the line to name.
-        let is_harmless_alone = |gap: &&Gap| fitting_outline(text, std::slice::from_ref(*gap), &self.data).is_some();
+        // Each try parses the text again, so only the first gaps are tried in the search for the
+        // line to name.
+        let is_harmless_alone =
+            |gap: &&Gap| fitting_outline(text, std::slice::from_ref(*gap), &self.data).is_some();
         let culprit = gaps.iter().take(16).find(|gap| !is_harmless_alone(gap)).or(gaps.first());
         Err(self.place_of_byte(culprit.map_or(0, |(gap, _)| gap.start)).refuse(MORE_THAN_A_VALUE))
     }
@@ -158,27 +175,35 @@ impl Document {
         let Some(includes) = get(&self.data, INCLUDE) else { return Ok(()) };
         let Some(outline) = self.outline() else { return Ok(()) };
         // The rest of the file need not be YAML without what was printed there.
-        let section = outline.split_inclusive('\n').collect::<Vec<_>>()[include_lines(&outline)].concat();
-        let written = [section, outline].iter().find_map(|text| get(&load(text, false).ok()?, INCLUDE));
+        let section =
+            outline.split_inclusive('\n').collect::<Vec<_>>()[include_lines(&outline)].concat();
+        let written =
+            [section, outline].iter().find_map(|text| get(&load(text, false).ok()?, INCLUDE));
         if written.is_some_and(|written| fits(&written, &includes)) {
             return Ok(());
         }
-        Err(self
-            .place(&[INCLUDE])
-            .refuse("an expression adds to 'include': write its entries out at the head of the file, and print grains with `| json`"))
+        Err(self.place(&[INCLUDE]).refuse(
+            "an expression adds to 'include': write its entries out at the head of the file, \
+             and print grains with `| json`",
+        ))
     }
 
     /// Refuses a top file with targets or entries that the author did not write.
     pub(crate) fn check_targets(&self) -> Result<(), Error> {
         let Some(outline) = self.outline() else { return Ok(()) };
-        if !self.data.is_true() || load(&outline, false).is_ok_and(|written| fits(&written, &self.data)) {
+        if !self.data.is_true()
+            || load(&outline, false).is_ok_and(|written| fits(&written, &self.data))
+        {
             return Ok(());
         }
-        Err(self.place(&[]).refuse("an expression adds to the top file: write targets and entries without macros, and print grains with `| json`"))
+        Err(self.place(&[]).refuse(
+            "an expression adds to the top file: write targets and entries without macros, \
+             and print grains with `| json`",
+        ))
     }
 
-    /// `None` if it is the text itself. Output that has its lines to itself, as that of a macro, is no value and is left out,
-    /// unless it is one line of JSON or flow YAML below a key.
+    /// `None` if it is the text itself. Output that has its lines to itself, as that of a macro, is
+    /// no value and is left out, unless it is one line of JSON or flow YAML below a key.
     fn outline(&self) -> Option<String> {
         let (text, printed) = self.printed();
         let mut outline = String::new();
@@ -186,9 +211,10 @@ impl Document {
         for Range { start, end } in printed.filter(|range| !is_harmless(&text[range.clone()])) {
             let before = text[..start].trim_end_matches(' ');
             let after = text[end..].trim_start_matches(' ');
-            let is_block =
-                (before.is_empty() || before.ends_with('\n')) && (after.is_empty() || after.starts_with('\n'));
-            let is_flow = text[start..end].starts_with(['[', '{']) && !text[start..end].contains('\n');
+            let is_block = (before.is_empty() || before.ends_with('\n'))
+                && (after.is_empty() || after.starts_with('\n'));
+            let is_flow =
+                text[start..end].starts_with(['[', '{']) && !text[start..end].contains('\n');
             outline += &text[done..start];
             if !is_block || (is_flow && before.trim_end().ends_with(':')) {
                 outline += &Stands::ForAnything.placeholder(start);
@@ -201,8 +227,12 @@ impl Document {
 
 /// The lines of the key `include` and its entries, from 0, in YAML or in a template of it.
 pub(crate) fn include_lines(text: &str) -> Range<usize> {
-    let Some(first) = text.lines().position(|line| line.starts_with("include:")) else { return 0..0 };
-    let goes_on = |line: &&str| line.is_empty() || line.starts_with([' ', '-', '#']) || line.starts_with("{%");
+    let Some(first) = text.lines().position(|line| line.starts_with("include:")) else {
+        return 0..0;
+    };
+    let goes_on = |line: &&str| {
+        line.is_empty() || line.starts_with([' ', '-', '#']) || line.starts_with("{%")
+    };
     first..first + 1 + text.lines().skip(first + 1).take_while(goes_on).count()
 }
 
@@ -224,18 +254,22 @@ fn fits(written: &Value, data: &Value) -> bool {
             .iter()
             .zip(pairs(data))
             .all(|((key, value), (own_key, own))| fits(key, &own_key) && fits(value, &own)),
-        (ValueKind::Seq, ValueKind::Seq) => items(written).iter().zip(items(data)).all(|(item, own)| fits(item, &own)),
+        (ValueKind::Seq, ValueKind::Seq) => {
+            items(written).iter().zip(items(data)).all(|(item, own)| fits(item, &own))
+        }
         // `.nan` is not equal to itself.
         (ValueKind::Number, ValueKind::Number) => text(written) == text(data),
         _ => written == data,
     }
 }
 
-/// Returns whether `data` has all that the author wrote around the placeholders of `pattern`, in order.
+/// Returns whether `data` has all that the author wrote around the placeholders of `pattern`, in
+/// order.
 fn fits_pattern(pattern: &str, data: &Value) -> bool {
     let mut pieces = pattern.split(PLACEHOLDER);
     let first = pieces.next().unwrap_or_default();
-    let placeholders: Vec<(&str, &str)> = pieces.map(|piece| piece.split_once('_').unwrap_or((piece, ""))).collect();
+    let placeholders: Vec<(&str, &str)> =
+        pieces.map(|piece| piece.split_once('_').unwrap_or((piece, ""))).collect();
     if let ("", [(name, "")]) = (first, &placeholders[..])
         && name.starts_with(Stands::ForAnything.letter())
     {
@@ -251,5 +285,7 @@ fn fits_pattern(pattern: &str, data: &Value) -> bool {
     let mut written = placeholders.iter().map(|(_, after)| compact(after));
     let last = written.next_back().unwrap_or_default();
     let between = actual.strip_prefix(&compact(first)).and_then(|rest| rest.strip_suffix(&last));
-    between.is_some_and(|between| written.try_fold(between, |rest, piece| Some(rest.split_once(&piece)?.1)).is_some())
+    between.is_some_and(|between| {
+        written.try_fold(between, |rest, piece| Some(rest.split_once(&piece)?.1)).is_some()
+    })
 }

@@ -1,8 +1,9 @@
 //! Tells the PGP messages that an author wrote from those that a minion made a template print.
 //!
-//! A master that decrypted whatever a grain or mine value holds would open every ciphertext of the tree for any minion. So while
-//! a file with gpg is rendered, each message in the files that it reads carries a keyed hash of itself behind its first line.
-//! That tag survives imports, macros and quoting, and a minion cannot compute it.
+//! A master that decrypted whatever a grain or mine value holds would open every ciphertext of the
+//! tree for any minion. So while a file with gpg is rendered, each message in the files that it
+//! reads carries a keyed hash of itself behind its first line. That tag survives imports, macros
+//! and quoting, and a minion cannot compute it.
 
 use super::encrypted::{PGP_BEGIN, PGP_END};
 use super::{Compiled, Inner, Renderer};
@@ -24,7 +25,9 @@ impl Renderer {
     /// This renderer, with the same data of the minion, over tagged files.
     pub(super) fn tagging(&self) -> Self {
         let Inner { tree, host, minion, pillar_of_sls, compiled, untrusted } = &*self.0;
-        let compiled = compiled.tagged.get_or_init(|| Arc::new(Compiled::new(Arc::new(Tagged(compiled.tree.clone())))));
+        let compiled = compiled
+            .tagged
+            .get_or_init(|| Arc::new(Compiled::new(Arc::new(Tagged(compiled.tree.clone())))));
         Self(Arc::new(Inner {
             tree: Arc::new(Tagged(tree.clone())),
             host: host.clone(),
@@ -41,7 +44,8 @@ pub(super) fn tagged(source: &str) -> String {
     let mut pieces = source.split(PGP_BEGIN);
     let mut text = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        let body = piece.split_once(PGP_END).map(|(body, _)| body).filter(|body| verified(body).is_none());
+        let body =
+            piece.split_once(PGP_END).map(|(body, _)| body).filter(|body| verified(body).is_none());
         text.extend([PGP_BEGIN, body.map(tag).unwrap_or_default().as_str(), piece]);
     }
     text
@@ -49,7 +53,10 @@ pub(super) fn tagged(source: &str) -> String {
 
 /// The body of a message without its tag; `None` if it has none, or that of another message.
 pub(super) fn verified(tagged: &str) -> Option<&str> {
-    tagged.split_at_checked(TAG_DIGITS).filter(|(found, body)| *found == tag(body)).map(|(_, body)| body)
+    tagged
+        .split_at_checked(TAG_DIGITS)
+        .filter(|(found, body)| *found == tag(body))
+        .map(|(_, body)| body)
 }
 
 /// Covers the characters of base64, which neither quoting nor indenting changes.
@@ -66,7 +73,9 @@ impl Tree for Tagged {
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
         let file = self.0.read(environment, path)?.map(String::from_utf8);
-        Ok(file.map(|text| text.map_or_else(|binary| binary.into_bytes(), |text| tagged(&text).into_bytes())))
+        Ok(file.map(|text| {
+            text.map_or_else(|binary| binary.into_bytes(), |text| tagged(&text).into_bytes())
+        }))
     }
 
     fn list(&self, environment: &str) -> io::Result<Vec<String>> {

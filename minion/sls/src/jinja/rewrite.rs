@@ -1,6 +1,7 @@
 //! Turns the Jinja that Salt accepts into the Jinja that minijinja accepts.
 //!
-//! Works on the tokens of one tag at a time and keeps every line break, so that errors name the right line. What it changes:
+//! Works on the tokens of one tag at a time and keeps every line break, so that errors name the
+//! right line. What it changes:
 //!
 //! | Salt | here |
 //! |---|---|
@@ -27,14 +28,18 @@ pub(super) const SLICE: &str = "__slice";
 /// Ends the name of a template that is imported without context.
 pub(super) const ISOLATED_MARK: char = '#';
 
-/// Most tokens of a tag, and most `elif` of a template. minijinja may recurse for each, and a stack overflow would end a master.
+/// Most tokens of a tag, and most `elif` of a template. minijinja may recurse for each, and a stack
+/// overflow would end a master.
 const TOKENS_MAX: usize = 50_000;
 const BRANCHES_MAX: usize = 5_000;
 
 /// A template for minijinja, or the line and the reason why there can be none.
 pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
     if source.matches("elif").count() > BRANCHES_MAX {
-        return Err((1, format!("a template has at most {BRANCHES_MAX} elif: look the value up in a map")));
+        return Err((
+            1,
+            format!("a template has at most {BRANCHES_MAX} elif: look the value up in a map"),
+        ));
     }
     let mut out = String::with_capacity(source.len() * 2);
     let mut endings = Vec::new();
@@ -42,7 +47,8 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
     while let Some(start) = source[done..].find('{').map(|distance| done + distance) {
         out.push_str(&source[done..start]);
         let line = || source[..start].matches('\n').count() + 1;
-        done = start + piece(&source[start..], &mut out, &mut endings).map_err(|cause| (line(), cause))?;
+        done = start
+            + piece(&source[start..], &mut out, &mut endings).map_err(|cause| (line(), cause))?;
     }
     Ok(out + &source[done..])
 }
@@ -54,7 +60,11 @@ fn piece(source: &str, out: &mut String, endings: &mut Vec<String>) -> Result<us
         Some("{{") => {
             let tag = Tag::read(source, "}}")?;
             let value = expression(&tag.tokens);
-            out.push_str(&tag.with(&if position(&tag.tokens, ",").is_some() { format!("({value})") } else { value }));
+            out.push_str(&tag.with(&if position(&tag.tokens, ",").is_some() {
+                format!("({value})")
+            } else {
+                value
+            }));
             return Ok(tag.whole.len());
         }
         Some("{%") => {
@@ -123,7 +133,12 @@ impl<'a> Tag<'a> {
             let signed = rest.starts_with(['-', '+']) && rest[1..].starts_with(end);
             if depth == 0 && (signed || rest.starts_with(end)) {
                 let close = &rest[..if signed { 3 } else { 2 }];
-                return Ok(Self { open: &source[..open], tokens, close, whole: &source[..start + close.len()] });
+                return Ok(Self {
+                    open: &source[..open],
+                    tokens,
+                    close,
+                    whole: &source[..start + close.len()],
+                });
             }
             let (kind, length) = token(first, rest)?;
             match first {
@@ -132,7 +147,9 @@ impl<'a> Tag<'a> {
                 _ => {}
             }
             if tokens.len() == TOKENS_MAX {
-                return Err(format!("a tag has at most {TOKENS_MAX} tokens: load large data with import_yaml"));
+                return Err(format!(
+                    "a tag has at most {TOKENS_MAX} tokens: load large data with import_yaml"
+                ));
             }
             tokens.push(Token { kind, text: &rest[..length], space });
             at = start + length;
@@ -158,9 +175,12 @@ impl<'a> Tag<'a> {
             "do" => self.with(&format!("set __done = ({})", expression(&tokens[1..]).trim_start())),
             "set" => match position(tokens, "=") {
                 Some(at) if at + 1 < tokens.len() => {
-                    let value = format!("{CHANGEABLE}(({}))", expression(&tokens[at + 1..]).trim_start());
+                    let value =
+                        format!("{CHANGEABLE}(({}))", expression(&tokens[at + 1..]).trim_start());
                     let value = match &tokens[..at] {
-                        [_, namespace, Token { text: ".", .. }, _] => format!("{ACYCLIC}({}, {value})", namespace.text),
+                        [_, namespace, Token { text: ".", .. }, _] => {
+                            format!("{ACYCLIC}({}, {value})", namespace.text)
+                        }
                         _ => value,
                     };
                     self.with(&format!("{} {value}", plain(&tokens[..=at]).trim_start()))
@@ -169,15 +189,22 @@ impl<'a> Tag<'a> {
             },
             "for" => {
                 let from = position(tokens, "in").ok_or("for without in")? + 1;
-                let to = ["if", "recursive"].iter().filter_map(|word| position(&tokens[from..], word)).min();
+                let to = ["if", "recursive"]
+                    .iter()
+                    .filter_map(|word| position(&tokens[from..], word))
+                    .min();
                 let to = to.map_or(tokens.len(), |length| from + length);
                 let values = expression(&tokens[from..to]);
                 let values = format!(" {ITERABLE}(({values}))");
-                self.with(&format!("{}{values}{}", expression(&tokens[..from]).trim_start(), expression(&tokens[to..])))
+                self.with(&format!(
+                    "{}{values}{}",
+                    expression(&tokens[..from]).trim_start(),
+                    expression(&tokens[to..])
+                ))
             }
             "from" | "import" => {
-                let names =
-                    position(tokens, if word == "from" { "import" } else { "as" }).ok_or("import without a name")?;
+                let names = position(tokens, if word == "from" { "import" } else { "as" })
+                    .ok_or("import without a name")?;
                 let template = template_name(&tokens[1..names], has_context(tokens));
                 self.with(&format!("{word} {template}{}", plain(&tokens[names..])))
             }
@@ -187,17 +214,27 @@ impl<'a> Tag<'a> {
                 let name = tokens.get(names + 1).ok_or("import without a name")?.text;
                 let template = template_name(&tokens[1..names], has_context(tokens));
                 let kind = &word["import_".len()..];
-                self.with(&format!("import {template} as __text %}}{{% set {name} = {LOAD}('{kind}', __text ~ '')"))
+                self.with(&format!(
+                    "import {template} as __text %}}{{% set {name} = {LOAD}('{kind}', __text ~ '')"
+                ))
             }
             "load_yaml" | "load_json" | "load_text" => {
                 let name = tokens.last().map_or("", |token| token.text);
-                endings.push(format!("endset %}}{{% set {name} = {LOAD}('{}', {name})", &word["load_".len()..]));
+                endings.push(format!(
+                    "endset %}}{{% set {name} = {LOAD}('{}', {name})",
+                    &word["load_".len()..]
+                ));
                 self.with(&format!("set {name}"))
             }
             "macro" => self.with(&begin_macro(tokens, after, endings)),
-            "endload" | "endmacro" => self.with(&endings.pop().ok_or_else(|| format!("{word} without a beginning"))?),
+            "endload" | "endmacro" => {
+                self.with(&endings.pop().ok_or_else(|| format!("{word} without a beginning"))?)
+            }
             "include" => {
-                let end = ["ignore", "with", "without"].iter().filter_map(|word| position(tokens, word)).min();
+                let end = ["ignore", "with", "without"]
+                    .iter()
+                    .filter_map(|word| position(tokens, word))
+                    .min();
                 let (name, options) = tokens.split_at(end.unwrap_or(tokens.len()));
                 let name = template_name(&name[1..], position(options, "without").is_none());
                 // What the included file sets stays in a scope of its own.
@@ -211,8 +248,8 @@ impl<'a> Tag<'a> {
 fn begin_macro(tokens: &[Token], after: &str, endings: &mut Vec<String>) -> String {
     let body = after.split("endmacro").next().unwrap_or_default();
     let special = ["varargs", "kwargs"];
-    let variadic =
-        special.iter().any(|name| body.contains(name)) && !tokens.iter().any(|token| special.contains(&token.text));
+    let variadic = special.iter().any(|name| body.contains(name))
+        && !tokens.iter().any(|token| special.contains(&token.text));
     let (true, [_, name, .., last, _]) = (variadic, tokens) else {
         endings.push("endmacro".into());
         return expression(tokens);
@@ -234,22 +271,30 @@ fn token(first: char, rest: &str) -> Result<(Kind, usize), String> {
             });
             (Kind::Text, end.ok_or("text in quotes has no end")? + 2)
         }
-        c if c.is_alphabetic() || c == '_' => (Kind::Name, run(|c| c.is_alphanumeric() || c == '_')),
+        c if c.is_alphabetic() || c == '_' => {
+            (Kind::Name, run(|c| c.is_alphanumeric() || c == '_'))
+        }
         c if c.is_ascii_digit() => {
             let mut length = run(|c| c.is_ascii_alphanumeric() || c == '_');
-            if rest[length..].starts_with('.') && rest[length + 1..].starts_with(|c: char| c.is_ascii_digit()) {
+            if rest[length..].starts_with('.')
+                && rest[length + 1..].starts_with(|c: char| c.is_ascii_digit())
+            {
                 let fraction = &rest[length + 1..];
-                length += 1 + fraction.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(fraction.len());
+                length += 1 + fraction
+                    .find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+                    .unwrap_or(fraction.len());
             }
             // The sign of an exponent belongs to the number.
             if rest[..length].ends_with(['e', 'E']) && rest[length..].starts_with(['+', '-']) {
                 let exponent = &rest[length + 1..];
-                length += 1 + exponent.find(|c: char| !c.is_ascii_digit()).unwrap_or(exponent.len());
+                length +=
+                    1 + exponent.find(|c: char| !c.is_ascii_digit()).unwrap_or(exponent.len());
             }
             (Kind::Number, length)
         }
         c => {
-            let double = ["**", "//", "==", "!=", "<=", ">="].iter().any(|sign| rest.starts_with(sign));
+            let double =
+                ["**", "//", "==", "!=", "<=", ">="].iter().any(|sign| rest.starts_with(sign));
             (Kind::Sign, if double { 2 } else { c.len_utf8() })
         }
     })
@@ -288,8 +333,8 @@ fn template_name(tokens: &[Token], with_context: bool) -> String {
 
 /// Words after which a value begins. After any other name a bracket is a subscript.
 const BEFORE_VALUES: [&str; 16] = [
-    "in", "not", "and", "or", "if", "else", "elif", "is", "do", "set", "for", "import", "from", "include", "extends",
-    "return",
+    "in", "not", "and", "or", "if", "else", "elif", "is", "do", "set", "for", "import", "from",
+    "include", "extends", "return",
 ];
 
 fn expression(tokens: &[Token]) -> String {
@@ -300,7 +345,9 @@ fn expression(tokens: &[Token]) -> String {
         let before = at.checked_sub(1).map(|before| &tokens[before]);
         let after_value = before.is_some_and(|before| match before.kind {
             Kind::Sign => [")", "]", "}"].contains(&before.text),
-            Kind::Name => !BEFORE_VALUES.contains(&before.text) || at > 1 && tokens[at - 2].text == ".",
+            Kind::Name => {
+                !BEFORE_VALUES.contains(&before.text) || at > 1 && tokens[at - 2].text == "."
+            }
             _ => true,
         });
         out.extend(token.space.chars().map(|space| if space.is_ascii() { space } else { ' ' }));
@@ -332,7 +379,9 @@ fn expression(tokens: &[Token]) -> String {
             // A filter binds tighter than a product, so arithmetic is left alone.
             (Kind::Sign, "%")
                 if before.is_some_and(|before| before.kind == Kind::Text)
-                    || !tokens.iter().any(|token| ["*", "/", "//", "**", "-"].contains(&token.text)) =>
+                    || !tokens
+                        .iter()
+                        .any(|token| ["*", "/", "//", "**", "-"].contains(&token.text)) =>
             {
                 let end = end_of_operand(tokens, at + 1);
                 write!(out, "|{PERCENT}({})", expression(&tokens[at + 1..end])).ok();
@@ -355,19 +404,29 @@ fn slice_bounds(tokens: &[Token]) -> Option<(String, usize)> {
         bounds.push(&rest[..colon]);
         rest = &rest[colon + 1..];
     }
-    let argument = |bound: &&[Token]| if bound.is_empty() { "none".into() } else { expression(bound) };
+    let argument =
+        |bound: &&[Token]| if bound.is_empty() { "none".into() } else { expression(bound) };
     let arguments = || bounds.iter().chain([&rest]).map(argument).collect::<Vec<_>>().join(",");
     matches!(bounds.len(), 1 | 2).then(|| (arguments(), end + 1))
 }
 
-/// The name in `['get'](` or `['cmd.run'](`: called as a method, it is named in the error if there is none.
+/// The name in `['get'](` or `['cmd.run'](`: called as a method, it is named in the error if there
+/// is none.
 fn method_name<'a>(tokens: &[Token<'a>]) -> Option<&'a str> {
-    let [_, Token { kind: Kind::Text, text, .. }, Token { text: "]", .. }, Token { text: "(", .. }, ..] = tokens else {
+    let [
+        _,
+        Token { kind: Kind::Text, text, .. },
+        Token { text: "]", .. },
+        Token { text: "(", .. },
+        ..,
+    ] = tokens
+    else {
         return None;
     };
     let name = &text[1..text.len() - 1];
     let is_word = |part: &str| {
-        part.starts_with(char::is_alphabetic) && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+        part.starts_with(char::is_alphabetic)
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
     name.split('.').all(is_word).then_some(name)
 }

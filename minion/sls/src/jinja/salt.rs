@@ -1,4 +1,5 @@
-//! The object `salt` of templates: `salt`, `salt.cmd` and `salt['cmd.run']` are a name that grows until it is called.
+//! The object `salt` of templates: `salt`, `salt.cmd` and `salt['cmd.run']` are a name that grows
+//! until it is called.
 
 use super::Renderer;
 use super::arguments::Arguments;
@@ -16,13 +17,15 @@ use std::sync::Arc;
 pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
 
 /// Parts of the names of those functions of a host that compute their result from their arguments.
-const TRANSFORMING: [&str; 9] = ["hash", "digest", "encode", "decode", "base64", "crypt", "password", "nacl.", "pem"];
+const TRANSFORMING: [&str; 9] =
+    ["hash", "digest", "encode", "decode", "base64", "crypt", "password", "nacl.", "pem"];
 
-/// Whether the result of a function is another form of its arguments. What a command or a server answers to a password is not:
-/// masking it would hide ordinary words on that host from then on.
+/// Whether the result of a function is another form of its arguments. What a command or a server
+/// answers to a password is not: masking it would hide ordinary words on that host from then on.
 fn transforms(function: &str) -> bool {
     match function.split_once('.') {
-        // These pick values and change none. Within a nested template each filter is followed by itself.
+        // These pick values and change none. Within a nested template each filter is followed by
+        // itself.
         Some(("pillar" | "grains" | "config" | "match", _) | ("slsutil", "renderer")) => false,
         _ => Renderer::has(function) || TRANSFORMING.iter().any(|part| function.contains(part)),
     }
@@ -37,7 +40,11 @@ pub(super) struct Salt {
 
 impl Salt {
     pub(super) fn value(renderer: &Renderer, environment: &str) -> Value {
-        Value::from_object(Self { renderer: renderer.clone(), environment: environment.into(), name: String::new() })
+        Value::from_object(Self {
+            renderer: renderer.clone(),
+            environment: environment.into(),
+            name: String::new(),
+        })
     }
 
     fn longer(&self, part: &str) -> String {
@@ -49,7 +56,8 @@ impl Salt {
         if transforms(function) {
             super::secrets::follow(None, values, &result);
         }
-        // Only the minion's own entry: otherwise one minion could make the pillar of all others fail.
+        // Only the minion's own entry: otherwise one minion could make the pillar of all others
+        // fail.
         if MINE_FUNCTIONS.contains(&function)
             && let Some(own) = get(&result, self.renderer.option("id"))
         {
@@ -61,20 +69,32 @@ impl Salt {
     fn dispatch(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let arguments = Arguments::of(values);
         if let Some(built_in) = functions::named(function) {
-            return built_in(&Scope { renderer: &self.renderer, environment: &self.environment, function }, &arguments);
+            return built_in(
+                &Scope { renderer: &self.renderer, environment: &self.environment, function },
+                &arguments,
+            );
         }
         let host = &self.renderer.0.host;
         if !host.has(function) {
             let what = format!("the execution function '{function}'");
             return Err(crate::Error::not_built_in(Feature::Function, what).into_jinja());
         }
-        if arguments.by_place.iter().chain(arguments.by_name.iter().map(|(_, value)| value)).any(Value::is_undefined) {
+        if arguments
+            .by_place
+            .iter()
+            .chain(arguments.by_name.iter().map(|(_, value)| value))
+            .any(Value::is_undefined)
+        {
             return Err(error(format!("an argument of {function} is undefined")));
         }
         let mut call = Invocation {
             function: function.into(),
             arguments: arguments.by_place.iter().map(to_json).collect(),
-            keywords: arguments.by_name.iter().map(|(name, value)| (name.clone(), to_json(value))).collect(),
+            keywords: arguments
+                .by_name
+                .iter()
+                .map(|(name, value)| (name.clone(), to_json(value)))
+                .collect(),
         };
         if catalog::has(function, Flag::NoShellInTemplates) {
             call.keywords.entry("python_shell").or_insert(false.into());
@@ -108,9 +128,16 @@ impl Object for Salt {
         self.run(&self.name, values)
     }
 
-    fn call_method(self: &Arc<Self>, _: &mut State<'_, '_>, name: &str, values: &[Value]) -> Result<Value, Error> {
+    fn call_method(
+        self: &Arc<Self>,
+        _: &mut State<'_, '_>,
+        name: &str,
+        values: &[Value],
+    ) -> Result<Value, Error> {
         match (self.longer(name).as_str(), values) {
-            ("get", [key, default @ ..]) => Ok(self.get_value(key).or(default.first().cloned()).into()),
+            ("get", [key, default @ ..]) => {
+                Ok(self.get_value(key).or(default.first().cloned()).into())
+            }
             (function, _) => self.run(function, values),
         }
     }

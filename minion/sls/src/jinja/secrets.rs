@@ -1,4 +1,5 @@
-//! `secret('NAME')`, and the watch on what filters, methods and slices make of it, or of a grain that is not trusted.
+//! `secret('NAME')`, and the watch on what filters, methods and slices make of it, or of a grain
+//! that is not trusted.
 
 use super::{current_host, current_renderer, environment, methods, rewrite};
 use crate::data::{Value, map_of};
@@ -7,7 +8,8 @@ use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
 
-/// The filters that change text and are not added through `filters::filter`, which watches all others.
+/// The filters that change text and are not added through `filters::filter`, which watches all
+/// others.
 const OTHER_FILTERS: [&str; 12] = [
     "title",
     "reverse",
@@ -28,7 +30,8 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
     jinja.add_function("secret", |name: &str| {
         current_host()?.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {
             let message = format!(
-                "no secret '{name}' is given to this minion: see `saltern secret list` and `saltern secret give`"
+                "no secret '{name}' is given to this minion: see `saltern secret list` and \
+                 `saltern secret give`"
             );
             crate::Error::new(ErrorKind::MissingSecret, message).into_jinja()
         })
@@ -68,10 +71,14 @@ pub(super) fn follow(subject: Option<&Value>, arguments: &[Value], result: &Valu
     }
 }
 
-/// Notes that `filter` made `result` of `subject`, in case that is a list or map which the filter took as text.
+/// Notes that `filter` made `result` of `subject`, in case that is a list or map which the filter
+/// took as text.
 pub(super) fn follow_collection(filter: &str, subject: &Value, result: &Value) {
     // Serializers quote what they write, and the others return one item unchanged.
-    if matches!(filter, "json" | "tojson" | "yaml" | "pprint" | "first" | "last" | "min" | "max" | "random") {
+    if matches!(
+        filter,
+        "json" | "tojson" | "yaml" | "pprint" | "first" | "last" | "min" | "max" | "random"
+    ) {
         return;
     }
     if let Some(renderer) = current_renderer() {
@@ -81,7 +88,12 @@ pub(super) fn follow_collection(filter: &str, subject: &Value, result: &Value) {
 
 fn slice(state: &State<'_, '_>, value: &Value, bounds: &[Value]) -> Result<Value, Error> {
     let bound = |place: usize| Value::from(bounds.get(place).cloned());
-    let names = map_of([("value", value.clone()), ("start", bound(0)), ("stop", bound(1)), ("step", bound(2))]);
+    let names = map_of([
+        ("value", value.clone()),
+        ("start", bound(0)),
+        ("stop", bound(1)),
+        ("step", bound(2)),
+    ]);
     let sliced = state.env().compile_expression("value[start:stop:step]")?.eval(names);
     // Without the place, which is that of this expression.
     sliced.map_err(|cause| environment::from_jinja(&cause).into_jinja())

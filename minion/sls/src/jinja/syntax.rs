@@ -4,12 +4,14 @@ use super::document::Rendered;
 use super::{environment, rewrite};
 use crate::error::{Error, Place};
 
-/// Refuses the SLS at `path` if it renders for no minion: its Jinja does not parse, or it has no Jinja and is no YAML. Nothing of
-/// it is run. A file for other renderers, or with Jinja options of its own, passes.
+/// Refuses the SLS at `path` if it renders for no minion: its Jinja does not parse, or it has no
+/// Jinja and is no YAML. Nothing of it is run. A file for other renderers, or with Jinja options of
+/// its own, passes.
 pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     let at = |line| Place { file: path.into(), line };
     let source = std::str::from_utf8(content).map_err(|error| {
-        at(content[..error.valid_up_to()].split(|byte| *byte == b'\n').count()).refuse("this is not UTF-8")
+        at(content[..error.valid_up_to()].split(|byte| *byte == b'\n').count())
+            .refuse("this is not UTF-8")
     })?;
     let source = source.replace("\r\n", "\n");
     let first = source.lines().next().unwrap_or_default();
@@ -22,8 +24,10 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
         _ if first.starts_with("#jinja2:") => Ok(()),
         ["jinja", ..] if has_jinja => {
-            let template = rewrite::rewrite(source).map_err(|(line, cause)| at(line).refuse(cause))?;
-            let parsed = minijinja::Environment::empty().template_from_named_str(path, &template).map(drop);
+            let template =
+                rewrite::rewrite(source).map_err(|(line, cause)| at(line).refuse(cause))?;
+            let parsed =
+                minijinja::Environment::empty().template_from_named_str(path, &template).map(drop);
             parsed.map_err(|error| environment::located(&error, path))
         }
         ["jinja", "yaml", ..] | ["yaml", ..] => plain().into_yaml().map(drop),

@@ -1,12 +1,15 @@
-//! The texts that a minion chose and that hold syntax of YAML, followed through the templates of its pillar.
+//! The texts that a minion chose and that hold syntax of YAML, followed through the templates of
+//! its pillar.
 //!
-//! Authors print structure on purpose, with macros and with filters such as `yaml`, so the output of an expression cannot simply
-//! be held to one value. Only the minion's own words are. This module knows them: its grains and mine values, and whatever a
-//! filter, method or slice made of one. [`super::outline`] then checks that none of them has changed the structure of a document.
+//! Authors print structure on purpose, with macros and with filters such as `yaml`, so the output
+//! of an expression cannot simply be held to one value. Only the minion's own words are. This
+//! module knows them: its grains and mine values, and whatever a filter, method or slice made of
+//! one. [`super::outline`] then checks that none of them has changed the structure of a document.
 //!
 //! A text without syntax is not noted, so most renderings note few texts or none.
 //!
-//! **Caveats.** Syntax that a template itself makes of a plain word, as `base64_decode` may, is taken for the author's.
+//! **Caveats.** Syntax that a template itself makes of a plain word, as `base64_decode` may, is
+//! taken for the author's.
 
 use crate::data::python::{json_text, repr};
 use crate::data::{Value, ValueKind, items, join_overlapping, pairs, text};
@@ -16,7 +19,8 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::ops::Range;
 
-/// Texts that are searched for one by one. With more, the automaton is built again: a loop over a long list adds one each round.
+/// Texts that are searched for one by one. With more, the automaton is built again: a loop over a
+/// long list adds one each round.
 const UNINDEXED_MAX: usize = 64;
 
 /// The untrusted texts of one rendering. None are noted until [`Untrusted::enable`] is called.
@@ -31,7 +35,8 @@ struct Noted {
     finder: Option<AhoCorasick>,
     /// The lists and maps that were written as JSON, which quotes whatever they hold.
     serialized: HashSet<String>,
-    /// The untrusted texts that also hold words of the author, such as the result of `("host: " ~ grain) | lower`.
+    /// The untrusted texts that also hold words of the author, such as the result of
+    /// `("host: " ~ grain) | lower`.
     mixed: HashSet<String>,
 }
 
@@ -45,11 +50,18 @@ impl Untrusted {
     pub(super) fn add(&self, value: &Value) {
         match value.kind() {
             _ if !self.lock().is_enabled => {}
-            ValueKind::Map => pairs(value).iter().flat_map(|(key, value)| [key, value]).for_each(|part| self.add(part)),
-            ValueKind::Seq | ValueKind::Iterable => items(value).iter().for_each(|item| self.add(item)),
+            ValueKind::Map => pairs(value)
+                .iter()
+                .flat_map(|(key, value)| [key, value])
+                .for_each(|part| self.add(part)),
+            ValueKind::Seq | ValueKind::Iterable => {
+                items(value).iter().for_each(|item| self.add(item))
+            }
             _ => {
                 let Some(text) = value.as_str().filter(|text| has_syntax(text)) else { return };
-                let escaped = [repr(value), json_text(text, false)].into_iter().filter(|quoted| quoted.contains('\\'));
+                let escaped = [repr(value), json_text(text, false)]
+                    .into_iter()
+                    .filter(|quoted| quoted.contains('\\'));
                 let mut noted = self.lock();
                 noted.texts.insert(text.trim_matches(' ').into());
                 noted.texts.extend(escaped);
@@ -65,14 +77,16 @@ impl Untrusted {
 
         // Only the subject counts: the other inputs are a filter's arguments.
         let subject = inputs.first().and_then(Value::as_str);
-        let is_mixed = subject.is_some_and(|subject| !self.contains(subject) || self.is_mixed(subject));
+        let is_mixed =
+            subject.is_some_and(|subject| !self.contains(subject) || self.is_mixed(subject));
         if is_mixed && let Some(result) = result.as_str() {
             self.lock().mixed.insert(result.trim().into());
         }
         self.add(result);
     }
 
-    /// Returns whether `text` holds words of both the author and the minion, which can no longer be told apart.
+    /// Returns whether `text` holds words of both the author and the minion, which can no longer be
+    /// told apart.
     pub(super) fn is_mixed(&self, text: &str) -> bool {
         self.lock().mixed.contains(text.trim())
     }
@@ -86,16 +100,21 @@ impl Untrusted {
             if noted.texts.contains(input.trim_matches(' ')) {
                 return true;
             }
-            // The output of a macro is the author's, as long as the untrusted texts within it can still be found.
-            let is_kept = |range: Range<usize>| result.as_str().is_some_and(|result| result.contains(&input[range]));
+            // The output of a macro is the author's, as long as the untrusted texts within it can
+            // still be found.
+            let is_kept = |range: Range<usize>| {
+                result.as_str().is_some_and(|result| result.contains(&input[range]))
+            };
             !noted.find(input, 0).into_iter().all(is_kept)
         };
         inputs.iter().filter_map(Value::as_str).any(is_derived)
     }
 
-    /// Notes the text that a filter made of a list or map with untrusted texts. A minion can send a list where text is expected.
+    /// Notes the text that a filter made of a list or map with untrusted texts. A minion can send a
+    /// list where text is expected.
     pub(super) fn follow_collection(&self, subject: &Value, result: &Value) {
-        let is_text_of_collection = subject.as_object().is_some() && result.as_str().is_some_and(has_syntax);
+        let is_text_of_collection =
+            subject.as_object().is_some() && result.as_str().is_some_and(has_syntax);
         if is_text_of_collection
             && !self.lock().texts.is_empty()
             && self.is_made_of_untrusted(&[text(subject).into()], result)
@@ -104,7 +123,8 @@ impl Untrusted {
         }
     }
 
-    /// Notes the characters of `subject` if it is a text that holds untrusted ones. A loop takes them one by one.
+    /// Notes the characters of `subject` if it is a text that holds untrusted ones. A loop takes
+    /// them one by one.
     pub(super) fn follow_characters(&self, subject: &Value) {
         let Some(whole) = subject.as_str() else { return };
         for range in self.find(whole) {
@@ -148,11 +168,16 @@ impl Untrusted {
 }
 
 impl Noted {
-    /// Finds the noted texts in `text`, except those that have `ignored_len` bytes without their outer white space.
+    /// Finds the noted texts in `text`, except those that have `ignored_len` bytes without their
+    /// outer white space.
     fn find(&mut self, text: &str, ignored_len: usize) -> Vec<Range<usize>> {
-        let indexed = |finder: &Option<AhoCorasick>| finder.as_ref().map_or(0, AhoCorasick::patterns_len);
+        let indexed =
+            |finder: &Option<AhoCorasick>| finder.as_ref().map_or(0, AhoCorasick::patterns_len);
         if self.texts.len() - indexed(&self.finder) > UNINDEXED_MAX {
-            self.finder = AhoCorasick::builder().kind(Some(AhoCorasickKind::NoncontiguousNFA)).build(&self.texts).ok();
+            self.finder = AhoCorasick::builder()
+                .kind(Some(AhoCorasickKind::NoncontiguousNFA))
+                .build(&self.texts)
+                .ok();
         }
 
         let mut found: Vec<Range<usize>> = Vec::new();
@@ -178,7 +203,8 @@ impl Noted {
     }
 }
 
-/// Returns whether `text` could end a value or begin something else, wherever in YAML or JSON it is printed.
+/// Returns whether `text` could end a value or begin something else, wherever in YAML or JSON it is
+/// printed.
 fn has_syntax(text: &str) -> bool {
     let text = text.trim_matches(' ');
     // These add nothing, and authors print them too.

@@ -1,4 +1,5 @@
-//! `onlyif`, `unless` and `creates`: what keeps a state from running although its requisites are met.
+//! `onlyif`, `unless` and `creates`: what keeps a state from running although its requisites are
+//! met.
 
 use super::visit::{Halt, Visit};
 use super::{Call, slot};
@@ -23,23 +24,32 @@ pub fn functions_of(state: &State) -> Vec<String> {
 }
 
 impl Visit<'_> {
-    /// The comment of a state that is not to run. Salt asks all three conditions, and tells of each.
+    /// The comment of a state that is not to run. Salt asks all three conditions, and tells of
+    /// each.
     pub(super) fn reason_to_skip(&mut self) -> Result<Option<String>, Halt> {
         let state = self.state;
         let mut answers = Vec::new();
         let excluded = state.list("cmd_opts_exclude");
-        let options = COMMAND_OPTIONS.into_iter().filter(|name| !excluded.contains(&(*name).into()));
-        let options: Map = options.filter_map(|name| Some((name.into(), to_json(state.chunk.get(name)?)))).collect();
+        let options =
+            COMMAND_OPTIONS.into_iter().filter(|name| !excluded.contains(&(*name).into()));
+        let options: Map = options
+            .filter_map(|name| Some((name.into(), to_json(state.chunk.get(name)?))))
+            .collect();
         for (name, skips_if) in [("onlyif", false), ("unless", true)] {
             let Some(entries) = state.chunk.get(name).map(items) else { continue };
             if entries.is_empty() {
-                return Err(Halt::Failed(format!("{name} is an empty list: name a command, or leave it out")));
+                return Err(Halt::Failed(format!(
+                    "{name} is an empty list: name a command, or leave it out"
+                )));
             }
-            // What is neither a command nor a function, `unless: true` too, ends an `onlyif`, and voids an `unless` that it ends.
+            // What is neither a command nor a function, `unless: true` too, ends an `onlyif`, and
+            // voids an `unless` that it ends.
             let usable = |entry: &Value| entry.as_str().is_some() || get(entry, "fun").is_some();
             let entries: Vec<Value> = match name {
                 "onlyif" => entries.into_iter().take_while(usable).collect(),
-                _ if entries.last().is_some_and(usable) => entries.into_iter().filter(usable).collect(),
+                _ if entries.last().is_some_and(usable) => {
+                    entries.into_iter().filter(usable).collect()
+                }
                 _ => Vec::new(),
             };
             if !entries.is_empty() {
@@ -52,23 +62,30 @@ impl Visit<'_> {
             for path in items(creates) {
                 exist = exist && self.value(Call::Exists(text(&path)))? == true;
             }
-            let comment =
-                creates.as_str().map_or_else(|| "All files in creates exist".into(), |path| format!("{path} exists"));
+            let comment = creates.as_str().map_or_else(
+                || "All files in creates exist".into(),
+                |path| format!("{path} exists"),
+            );
             answers.push((exist, if exist { comment } else { "Creates files not found".into() }));
         }
         let (skips, comments): (Vec<bool>, Vec<String>) = answers.into_iter().unzip();
         Ok(skips.contains(&true).then(|| comments.join("\n")))
     }
 
-    /// Whether all commands succeed and all functions return something true; it stops at the first that does not.
-    /// `None` if a command could not be started, for which Salt skips the state.
-    pub(super) fn all_hold(&mut self, entries: &[Value], options: &Map) -> Result<Option<bool>, Halt> {
+    /// Whether all commands succeed and all functions return something true; it stops at the first
+    /// that does not. `None` if a command could not be started, for which Salt skips the state.
+    pub(super) fn all_hold(
+        &mut self,
+        entries: &[Value],
+        options: &Map,
+    ) -> Result<Option<bool>, Halt> {
         for entry in entries {
             let holds = match get(entry, "fun") {
                 Some(function) => Some(self.function_holds(text(&function), entry)?),
                 None => {
                     self.commands.push(text(entry));
-                    self.value(Call::Command { line: text(entry), options: options.clone() })?.as_bool()
+                    self.value(Call::Command { line: text(entry), options: options.clone() })?
+                        .as_bool()
                 }
             };
             if holds != Some(true) {
@@ -87,10 +104,14 @@ impl Visit<'_> {
                 name => drop(call.keywords.insert(name.into(), to_json(&value))),
             }
         }
-        call.arguments.iter_mut().chain(call.keywords.values_mut()).try_for_each(|value| self.fill_slots(value))?;
+        call.arguments
+            .iter_mut()
+            .chain(call.keywords.values_mut())
+            .try_for_each(|value| self.fill_slots(value))?;
         self.commands.push(call.function.clone());
         let value = from_json(self.value(Call::Condition(call))?, false);
-        Ok(get(entry, "get_return")
-            .map_or(value.is_true(), |path| find(&value, &path, ":").is_some_and(|part| part.is_true())))
+        Ok(get(entry, "get_return").map_or(value.is_true(), |path| {
+            find(&value, &path, ":").is_some_and(|part| part.is_true())
+        }))
     }
 }

@@ -7,7 +7,8 @@
 //!   at the end:  mod_watch of the states that listen
 //! ```
 //!
-//! **Invariants.** The same outcomes give the same calls. With `test`, every [`Call::State`] is one that only looks.
+//! **Invariants.** The same outcomes give the same calls. With `test`, every [`Call::State`] is one
+//! that only looks.
 //!
 //! **Caveats.** States run one after the other, also those that say `parallel`.
 
@@ -31,7 +32,8 @@ use visit::Visit;
 pub enum Call {
     /// Runs a state function. The outcome is [`Outcome::State`].
     State(StateCall),
-    /// Runs a line in a shell; the value is whether it succeeded, or null if it could not be started.
+    /// Runs a line in a shell; the value is whether it succeeded, or null if it could not be
+    /// started.
     Command {
         /// The line.
         line: String,
@@ -125,10 +127,21 @@ impl Run {
     /// A run before its first state.
     pub fn new(low: Low, options: Options) -> Self {
         let (outcomes, trials, positions, finished) = Default::default();
-        Self { low, options, step: 0, listening: false, started: None, outcomes, trials, positions, finished }
+        Self {
+            low,
+            options,
+            step: 0,
+            listening: false,
+            started: None,
+            outcomes,
+            trials,
+            positions,
+            finished,
+        }
     }
 
-    /// The call that is due, the same one until [`Run::handle`] has its outcome; `None` when the run is over.
+    /// The call that is due, the same one until [`Run::handle`] has its outcome; `None` when the
+    /// run is over.
     pub fn next(&mut self, now: Duration) -> Option<Call> {
         loop {
             if self.step == self.low.steps.len() && !self.listening {
@@ -143,7 +156,14 @@ impl Run {
                 Err(call) => return Some(*call),
             };
             let commands = visit.commands;
-            self.finish(Finished { state, report, ran, commands, started, duration: now.saturating_sub(started) });
+            self.finish(Finished {
+                state,
+                report,
+                ran,
+                commands,
+                started,
+                duration: now.saturating_sub(started),
+            });
         }
     }
 
@@ -157,7 +177,8 @@ impl Run {
         self.low.steps.get(self.step).map(|step| &self.low.states[step.state])
     }
 
-    /// The current state and those right behind it, as far as their requisites already let them run.
+    /// The current state and those right behind it, as far as their requisites already let them
+    /// run.
     pub fn upcoming(&self) -> impl Iterator<Item = &State> {
         let certain = |step: &&Step| {
             !step.trial
@@ -165,7 +186,10 @@ impl Run {
                 && step.needs.iter().all(|(_, state)| self.positions.contains_key(state))
                 && matches!(self.verdict(step), requisites::Verdict::Run)
         };
-        self.low.steps[self.step..].iter().take_while(certain).map(|step| &*self.low.states[step.state])
+        self.low.steps[self.step..]
+            .iter()
+            .take_while(certain)
+            .map(|step| &*self.low.states[step.state])
     }
 
     /// The states that are done, in order.
@@ -198,10 +222,16 @@ impl Run {
         self.listening = true;
         let mut added = BTreeSet::new();
         for (listener, source) in std::mem::take(&mut self.low.listeners) {
-            if self.result_of(source).is_some_and(|source| source.report.has_changes()) && added.insert(listener) {
+            if self.result_of(source).is_some_and(|source| source.report.has_changes())
+                && added.insert(listener)
+            {
                 let mut state = State::clone(&self.low.states[listener]);
                 (state.id, state.function) = (format!("listener_{}", state.id), "mod_watch".into());
-                self.low.steps.push(Step { state: self.low.states.len(), trial: false, needs: BTreeSet::new() });
+                self.low.steps.push(Step {
+                    state: self.low.states.len(),
+                    trial: false,
+                    needs: BTreeSet::new(),
+                });
                 self.low.states.push(Arc::new(state));
             }
         }

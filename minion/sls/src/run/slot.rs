@@ -1,4 +1,5 @@
-//! Slots: `__slot__:salt:module.function(a, b=c).path ~ text` stands for what the function returns when the state runs.
+//! Slots: `__slot__:salt:module.function(a, b=c).path ~ text` stands for what the function returns
+//! when the state runs.
 
 use super::Call;
 use super::visit::{Halt, Visit};
@@ -20,7 +21,8 @@ impl Visit<'_> {
             self.commands.push(call.function.clone());
             *place = self.value(Call::Function(call))?.clone();
             if let Some(path) = path {
-                *place = to_json(&find(&from_json(place, false), &path.into(), ".").unwrap_or_default());
+                *place =
+                    to_json(&find(&from_json(place, false), &path.into(), ".").unwrap_or_default());
             }
             if let Value::String(text) = place {
                 text.push_str(&suffix);
@@ -50,7 +52,9 @@ fn parse(text: &str) -> Option<Slot> {
     let mut depth = 0;
     while depth >= 0 {
         match letters.next()? {
-            quote @ ('\'' | '"') => word.extend(letters.by_ref().take_while(|letter| *letter != quote)),
+            quote @ ('\'' | '"') => {
+                word.extend(letters.by_ref().take_while(|letter| *letter != quote))
+            }
             '=' if depth == 0 && name.is_none() => name = Some(std::mem::take(&mut word)),
             end @ (',' | ')') if depth == 0 => {
                 match (name.take(), std::mem::take(&mut word)) {

@@ -1,8 +1,9 @@
 //! One step of a run, written as if calls returned at once.
 //!
-//! A visit is played again from its start after each outcome. Calls that were made get their recorded outcomes, and the first
-//! one that has none ends the play and goes to the caller. A step makes a few calls, so this costs little and saves a state
-//! machine of conditions within attempts within reactions.
+//! A visit is played again from its start after each outcome. Calls that were made get their
+//! recorded outcomes, and the first one that has none ends the play and goes to the caller. A step
+//! makes a few calls, so this costs little and saves a state machine of conditions within attempts
+//! within reactions.
 
 use super::requisites::Verdict;
 use super::{Call, Outcome, Run, StateCall};
@@ -35,7 +36,14 @@ pub(super) struct Visit<'a> {
 impl<'a> Visit<'a> {
     pub(super) fn new(run: &'a Run, step: &'a Step) -> Self {
         let state = &run.low.states[step.state];
-        Self { run, step, state, outcomes: run.outcomes.iter(), commands: Vec::new(), skipped: false }
+        Self {
+            run,
+            step,
+            state,
+            outcomes: run.outcomes.iter(),
+            commands: Vec::new(),
+            skipped: false,
+        }
     }
 
     /// The report and whether requisites let the state run, or the call that is due.
@@ -44,15 +52,20 @@ impl<'a> Visit<'a> {
             Verdict::Skip(report) => (report, false),
             Verdict::Run => (self.with_retries(self.run.listening.then_some(&[]))?, true),
             Verdict::React(changed) => match self.with_retries(None)? {
-                // A state that changed something itself, a service that was started, has no need to react.
+                // A state that changed something itself, a service that was started, has no need to
+                // react.
                 report if report.has_changes() || self.skipped => (report, true),
                 _ => (self.with_retries(Some(&changed))?, true),
             },
         };
         if self.run.options.test {
             // Conditions were asked of the host as it is, not as earlier states would leave it.
-            let premature = self.skipped && self.run.finished.iter().any(|earlier| earlier.report.result.is_none());
-            if !report.may_run && (premature || self.run.hangs_on_unknown(self.step)) && report.result == Some(true) {
+            let premature = self.skipped
+                && self.run.finished.iter().any(|earlier| earlier.report.result.is_none());
+            if !report.may_run
+                && (premature || self.run.hangs_on_unknown(self.step))
+                && report.result == Some(true)
+            {
                 report.comment += " (may run after the changes above)";
                 report.may_run = true;
             }
@@ -74,12 +87,19 @@ impl<'a> Visit<'a> {
     }
 
     fn with_retries(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Box<Call>> {
-        let retry = self.state.chunk.get("retry").filter(|retry| retry.is_true() || retry.kind() == ValueKind::Map);
+        let retry = self
+            .state
+            .chunk
+            .get("retry")
+            .filter(|retry| retry.is_true() || retry.kind() == ValueKind::Map);
         let setting = |name: &str| get(retry?, name);
-        let number = |name, default| setting(name).and_then(|value| u64::try_from(value).ok()).unwrap_or(default);
+        let number = |name, default| {
+            setting(name).and_then(|value| u64::try_from(value).ok()).unwrap_or(default)
+        };
         let attempts = if retry.is_none() || self.test() { 1 } else { number("attempts", 2) };
         let until = setting("until").is_none_or(|until| until.is_true());
-        let [interval, splay] = [number("interval", 30), number("splay", 0)].map(Duration::from_secs);
+        let [interval, splay] =
+            [number("interval", 30), number("splay", 0)].map(Duration::from_secs);
         let mut history = String::new();
         let mut attempt = 1;
         loop {
@@ -94,7 +114,8 @@ impl<'a> Visit<'a> {
             let result = text(&data::Value::from(report.result));
             let comment = report.comment;
             history += &format!(
-                "Attempt {attempt}: Returned a result of \"{result}\", with the following comment: \"{comment}\"\n"
+                "Attempt {attempt}: Returned a result of \"{result}\", with the following comment: \
+                 \"{comment}\"\n"
             );
             self.outcomes.next().ok_or(Call::Sleep { interval, splay })?;
             attempt += 1;
@@ -110,18 +131,26 @@ impl<'a> Visit<'a> {
         };
         let checks = self.state.list("check_cmd");
         // A change that was only foretold cannot be checked.
-        if !checks.is_empty() && report.result.is_some() && !CHECKING.contains(&self.state.full_function().as_str()) {
+        if !checks.is_empty()
+            && report.result.is_some()
+            && !CHECKING.contains(&self.state.full_function().as_str())
+        {
             let passed = self.all_hold(&checks, &Map::new())? == Some(true);
             report.result = Some(passed);
-            report.comment = format!("check_cmd determined the state {}", if passed { "succeeded" } else { "failed" });
+            report.comment = format!(
+                "check_cmd determined the state {}",
+                if passed { "succeeded" } else { "failed" }
+            );
         }
         Ok(report)
     }
 
     fn call_function(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Halt> {
-        let mut arguments: Map = self.state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
-        for (_, value) in
-            arguments.iter_mut().filter(|(name, _)| !["onlyif", "unless", "__id__"].contains(&name.as_str()))
+        let mut arguments: Map =
+            self.state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
+        for (_, value) in arguments
+            .iter_mut()
+            .filter(|(name, _)| !["onlyif", "unless", "__id__"].contains(&name.as_str()))
         {
             self.fill_slots(value)?;
         }
@@ -139,7 +168,9 @@ impl<'a> Visit<'a> {
                 let state = self.state.clone();
                 let test = self.test();
                 let changed = changed.map(Vec::from);
-                Err(Halt::Due(Call::State(StateCall { state, arguments, test, changed, required }).into()))
+                Err(Halt::Due(
+                    Call::State(StateCall { state, arguments, test, changed, required }).into(),
+                ))
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Finds the texts that stand in another text as base64 or as hexadecimal digits.
 //!
-//! Nothing marks where such digits begin, and a secret may begin at any byte of what they encode. So each run of digits is
-//! decoded from each digit of its first group. Most runs are ordinary words and paths, which decode to bytes that are no text.
+//! Nothing marks where such digits begin, and a secret may begin at any byte of what they encode.
+//! So each run of digits is decoded from each digit of its first group. Most runs are ordinary
+//! words and paths, which decode to bytes that are no text.
 
 use saltern_wire::limits::SECRET_CHARS_MIN;
 use std::ops::Range;
@@ -21,7 +22,8 @@ pub(super) type Search<'a> = &'a dyn Fn(&[u8]) -> Vec<Range<usize>>;
 impl Alphabet {
     pub(super) const ALL: [Self; 3] = [Self::Base64, Self::Base64InDiff, Self::Hex];
 
-    /// Calls `search` with each text that `text` encodes, and returns where the digits of its finds stand in `text`.
+    /// Calls `search` with each text that `text` encodes, and returns where the digits of its finds
+    /// stand in `text`.
     pub(super) fn search(self, text: &[u8], search: Search<'_>) -> Vec<Range<usize>> {
         let mut found = Vec::new();
         if matches!(self, Self::Base64InDiff) && !text.windows(2).any(|pair| pair == b"\n+") {
@@ -31,13 +33,16 @@ impl Alphabet {
         let mut at = 0;
         while at < text.len() {
             let run = || self.run(text, at);
-            let (count, end) = run().fold((0, at + 1), |(count, _), (place, _)| (count + 1, place + 1));
+            let (count, end) =
+                run().fold((0, at + 1), |(count, _), (place, _)| (count + 1, place + 1));
             if count * self.bits() >= SECRET_CHARS_MIN * 8 {
                 let values: Vec<u8> = run().map(|(_, value)| value).collect();
                 let hits = self.search_digits(&values, search);
                 if !hits.is_empty() {
                     let places: Vec<usize> = run().map(|(place, _)| place).collect();
-                    found.extend(hits.into_iter().map(|hit| places[hit.start]..places[hit.end - 1] + 1));
+                    found.extend(
+                        hits.into_iter().map(|hit| places[hit.start]..places[hit.end - 1] + 1),
+                    );
                 }
             }
             at = end;
@@ -45,14 +50,15 @@ impl Alphabet {
         found
     }
 
-    /// Returns the place and value of each digit of the run that begins at `start`. A run goes on in the next line, behind its
-    /// indentation and the sign of a diff.
+    /// Returns the place and value of each digit of the run that begins at `start`. A run goes on
+    /// in the next line, behind its indentation and the sign of a diff.
     fn run(self, text: &[u8], start: usize) -> impl Iterator<Item = (usize, u8)> {
         let mut at = start;
         std::iter::from_fn(move || {
             if at > start && matches!(text.get(at), Some(b'\r' | b'\n')) {
                 while let Some(&byte) = text.get(at) {
-                    let is_diff_sign = matches!(self, Self::Base64InDiff) && byte == b'+' && text[at - 1] == b'\n';
+                    let is_diff_sign =
+                        matches!(self, Self::Base64InDiff) && byte == b'+' && text[at - 1] == b'\n';
                     if !byte.is_ascii_whitespace() && byte != b'-' && !is_diff_sign {
                         break;
                     }
@@ -65,7 +71,8 @@ impl Alphabet {
         })
     }
 
-    /// Searches what the digits with these `values` encode, at each alignment. Returns ranges of digits.
+    /// Searches what the digits with these `values` encode, at each alignment. Returns ranges of
+    /// digits.
     fn search_digits(self, values: &[u8], search: Search<'_>) -> Vec<Range<usize>> {
         let bits = self.bits();
         let mut found = Vec::new();

@@ -1,7 +1,8 @@
 //! Undoes the escapes of one notation in a text, and maps places in the result back to that text.
 //!
-//! Each notation is undone by itself. A writer escapes the escape character of its own notation and no other, so a secret that
-//! holds `%41` survives the undoing of backslashes, and one that holds `\n` the undoing of percent signs.
+//! Each notation is undone by itself. A writer escapes the escape character of its own notation and
+//! no other, so a secret that holds `%41` survives the undoing of backslashes, and one that holds
+//! `\n` the undoing of percent signs.
 
 use crate::data::join_overlapping;
 use std::ops::Range;
@@ -9,7 +10,8 @@ use std::ops::Range;
 /// A way of writing characters as escapes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Notation {
-    /// Backslashes as JSON, YAML, Python, Rust, SQL and regular expressions write them: a number is a character.
+    /// Backslashes as JSON, YAML, Python, Rust, SQL and regular expressions write them: a number is
+    /// a character.
     Backslash,
     /// Backslashes as Python's bytes, `fstab` and `tar` write them: a number is a byte.
     BackslashBytes,
@@ -26,13 +28,18 @@ enum Meaning {
 }
 
 impl Notation {
-    pub(super) const ALL: [Self; 4] = [Self::Backslash, Self::BackslashBytes, Self::Percent, Self::Entity];
+    pub(super) const ALL: [Self; 4] =
+        [Self::Backslash, Self::BackslashBytes, Self::Percent, Self::Entity];
 
-    /// Undoes the escapes of this notation. The result need not be UTF-8. Returns `None` if `text` has no escapes.
+    /// Undoes the escapes of this notation. The result need not be UTF-8. Returns `None` if `text`
+    /// has no escapes.
     pub(super) fn undo(self, text: &[u8]) -> Option<Vec<u8>> {
         // Without a number, the result of `BackslashBytes` would be that of `Backslash`.
-        let has_byte_number = || text.windows(2).any(|pair| matches!(pair, [b'\\', b'x' | b'0'..=b'3']));
-        if !text.contains(&self.sign()) || (matches!(self, Self::BackslashBytes) && !has_byte_number()) {
+        let has_byte_number =
+            || text.windows(2).any(|pair| matches!(pair, [b'\\', b'x' | b'0'..=b'3']));
+        if !text.contains(&self.sign())
+            || (matches!(self, Self::BackslashBytes) && !has_byte_number())
+        {
             return None;
         }
 
@@ -41,16 +48,20 @@ impl Notation {
         for (source, meaning) in self.pieces(text) {
             has_escape |= source.len() > 1;
             match meaning {
-                Meaning::Character(character) => bytes.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+                Meaning::Character(character) => {
+                    bytes.extend(character.encode_utf8(&mut [0; 4]).bytes())
+                }
                 Meaning::Byte(byte) => bytes.push(byte),
             }
         }
         has_escape.then_some(bytes)
     }
 
-    /// Returns the parts of `text` from which [`Notation::undo`] made these `ranges` of its result. No range may be empty.
+    /// Returns the parts of `text` from which [`Notation::undo`] made these `ranges` of its result.
+    /// No range may be empty.
     ///
-    /// This reads `text` again, because a table of its escapes could take 16 times as much memory as `text` itself.
+    /// This reads `text` again, because a table of its escapes could take 16 times as much memory
+    /// as `text` itself.
     pub(super) fn sources_of(self, text: &[u8], ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
         let mut pieces = self.pieces(text);
         let mut source = 0..0;
@@ -99,7 +110,8 @@ impl Notation {
         }
     }
 
-    /// Reads the escape whose sign stands right before `rest`. Returns its meaning, and its length without the sign.
+    /// Reads the escape whose sign stands right before `rest`. Returns its meaning, and its length
+    /// without the sign.
     fn read(self, rest: &[u8]) -> Option<(Meaning, usize)> {
         match self {
             Self::Backslash => character_number(rest).or_else(|| letter(rest)),
@@ -155,11 +167,13 @@ fn surrogate_pair(rest: &[u8]) -> Option<(Meaning, usize)> {
 /// Reads `xc3` or `303`.
 fn byte_number(rest: &[u8]) -> Option<(Meaning, usize)> {
     let digits = rest.get(..3)?;
-    let meaning = digits.strip_prefix(b"x").map_or_else(|| byte(digits, 8), |digits| byte(digits, 16))?;
+    let meaning =
+        digits.strip_prefix(b"x").map_or_else(|| byte(digits, 8), |digits| byte(digits, 16))?;
     Some((meaning, 3))
 }
 
-/// Reads an escape of one letter. The letters are YAML's, which include those of JSON and Python; any other sign means itself.
+/// Reads an escape of one letter. The letters are YAML's, which include those of JSON and Python;
+/// any other sign means itself.
 fn letter(rest: &[u8]) -> Option<(Meaning, usize)> {
     let character = match *rest.first()? {
         b'0' => '\0',

@@ -1,11 +1,13 @@
-//! The secrets that templates may read, what they made of them, and how both are kept out of any text that leaves.
+//! The secrets that templates may read, what they made of them, and how both are kept out of any
+//! text that leaves.
 //!
-//! A secret is found as it is and line by line, whatever quoting, wrapping or a diff put between its characters. Its encoded forms
-//! are not listed. Instead the search decodes the text: it undoes escapes ([`escapes`]), base64 and hex ([`digits`]), and looks again.
-//! A mere part of a secret is not found: masking parts would let a caller spell it out, one guessed character at a time.
+//! A secret is found as it is and line by line, whatever quoting, wrapping or a diff put between
+//! its characters. Its encoded forms are not listed. Instead the search decodes the text: it undoes
+//! escapes ([`escapes`]), base64 and hex ([`digits`]), and looks again. A mere part of a secret is
+//! not found: masking parts would let a caller spell it out, one guessed character at a time.
 //!
-//! **Caveats.** This guards against accidents. A template or command that wants to show a secret can, in pieces of fewer than
-//! [`SECRET_CHARS_MIN`] characters or through any program.
+//! **Caveats.** This guards against accidents. A template or command that wants to show a secret
+//! can, in pieces of fewer than [`SECRET_CHARS_MIN`] characters or through any program.
 
 mod digits;
 mod escapes;
@@ -22,7 +24,8 @@ use std::ops::Range;
 
 pub use saltern_wire::pillar::MASK;
 
-/// How many encodings around a secret are undone: JSON within YAML within a message, say. Each one multiplies the work.
+/// How many encodings around a secret are undone: JSON within YAML within a message, say. Each one
+/// multiplies the work.
 const LAYERS_MAX: usize = 3;
 
 /// How many layers base64 and hex count for, since they are decoded at each alignment.
@@ -49,8 +52,14 @@ impl Secrets {
     /// Lets templates read these secrets by name, and hides them.
     pub fn give(&self, named: BTreeMap<String, String>) {
         self.hide(named.values().cloned());
-        // Printed into an SLS without quotes, a value is read as YAML: it ends at a `#`, or becomes a number or a map.
-        self.hide(named.values().filter_map(|value| load(value, false).ok()).flat_map(|read| texts(&read)));
+        // Printed into an SLS without quotes, a value is read as YAML: it ends at a `#`, or becomes
+        // a number or a map.
+        self.hide(
+            named
+                .values()
+                .filter_map(|value| load(value, false).ok())
+                .flat_map(|read| texts(&read)),
+        );
         self.lock().named = named;
     }
 
@@ -65,10 +74,16 @@ impl Secrets {
         }
     }
 
-    /// Hides each line of the secrets that a serializer has folded in `text`. A diff may show one of them without the others.
+    /// Hides each line of the secrets that a serializer has folded in `text`. A diff may show one
+    /// of them without the others.
     pub fn hide_folded(&self, text: &str) {
-        let folded = self.find(text).into_iter().map(|found| &text[found]).filter(|found| found.contains('\n'));
-        let lines = folded.flat_map(str::lines).map(str::trim).filter(|line| !line.starts_with(ARMOUR));
+        let folded = self
+            .find(text)
+            .into_iter()
+            .map(|found| &text[found])
+            .filter(|found| found.contains('\n'));
+        let lines =
+            folded.flat_map(str::lines).map(str::trim).filter(|line| !line.starts_with(ARMOUR));
         self.hide(lines.map(str::to_owned));
     }
 
@@ -100,7 +115,8 @@ impl Secrets {
         masked + &text[done..]
     }
 
-    /// Masks the texts, numbers and keys of `value`. Keys that become equal are numbered, so that no entry is lost.
+    /// Masks the texts, numbers and keys of `value`. Keys that become equal are numbered, so that
+    /// no entry is lost.
     pub fn mask_json(&self, value: &mut Json) {
         match value {
             _ if self.is_empty() => {}
@@ -132,7 +148,8 @@ impl Secrets {
     /// Hides what a filter, method or function made of a secret among its `inputs`.
     pub(crate) fn follow(&self, inputs: &[Value], result: &Value) {
         // Lists and maps that give lists and maps are only rearranged, and may be a whole pillar.
-        let changed = inputs.iter().filter(|input| input.as_object().is_none() || result.as_str().is_some());
+        let changed =
+            inputs.iter().filter(|input| input.as_object().is_none() || result.as_str().is_some());
         let before = changed.flat_map(texts).collect::<Vec<_>>().join("\0");
         let went_in = self.squeezed_finds(&before);
         if went_in.is_empty() {
@@ -142,10 +159,15 @@ impl Secrets {
         after.iter().for_each(|text| self.hide_folded(text));
         if !went_in.is_subset(&self.squeezed_finds(&after.join("\0"))) {
             let public = self.mask(&before);
-            let made: Vec<String> = after.into_iter().filter(|text| !public.contains(&self.mask(text))).collect();
+            let made: Vec<String> =
+                after.into_iter().filter(|text| !public.contains(&self.mask(text))).collect();
             let is_new = |line: &&str| !public.contains(&self.mask(line.trim()));
-            let lines: Vec<String> =
-                made.iter().flat_map(|text| text.lines()).filter(is_new).map(str::to_owned).collect();
+            let lines: Vec<String> = made
+                .iter()
+                .flat_map(|text| text.lines())
+                .filter(is_new)
+                .map(str::to_owned)
+                .collect();
             self.hide(lines);
         }
     }
@@ -176,7 +198,8 @@ impl Secrets {
     fn finder(&self) -> Option<AhoCorasick> {
         let mut known = self.lock();
         if known.finder.is_none() {
-            let spellings: BTreeSet<String> = known.hidden.keys().flat_map(|text| spellings(text)).collect();
+            let spellings: BTreeSet<String> =
+                known.hidden.keys().flat_map(|text| spellings(text)).collect();
             // The quickest kind to build: every filter that meets a secret adds to it.
             let kind = aho_corasick::AhoCorasickKind::NoncontiguousNFA;
             known.finder = AhoCorasick::builder().kind(Some(kind)).build(spellings).ok();
@@ -191,7 +214,8 @@ impl Secrets {
 
 /// Returns where the patterns of `finder` stand in `text`, within at most `layers` encodings.
 fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>> {
-    let mut found: Vec<Range<usize>> = finder.find_overlapping_iter(text).map(|hit| hit.range()).collect();
+    let mut found: Vec<Range<usize>> =
+        finder.find_overlapping_iter(text).map(|hit| hit.range()).collect();
 
     found.extend(search_without(finder, text, is_filler));
 
@@ -210,18 +234,28 @@ fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>>
     found
 }
 
-/// Returns where the patterns of `finder` stand in `text` if the bytes that `is_skipped` accepts are left out.
-fn search_without(finder: &AhoCorasick, text: &[u8], is_skipped: fn(char) -> bool) -> Vec<Range<usize>> {
-    let squeezed: Vec<u8> = text.iter().copied().filter(|byte| !is_skipped((*byte).into())).collect();
+/// Returns where the patterns of `finder` stand in `text` if the bytes that `is_skipped` accepts
+/// are left out.
+fn search_without(
+    finder: &AhoCorasick,
+    text: &[u8],
+    is_skipped: fn(char) -> bool,
+) -> Vec<Range<usize>> {
+    let squeezed: Vec<u8> =
+        text.iter().copied().filter(|byte| !is_skipped((*byte).into())).collect();
     if !finder.is_match(&squeezed) {
         return Vec::new();
     }
 
     let kept: Vec<usize> = (0..text.len()).filter(|at| !is_skipped(text[*at].into())).collect();
-    finder.find_overlapping_iter(&squeezed).map(|hit| kept[hit.start()]..kept[hit.end() - 1] + 1).collect()
+    finder
+        .find_overlapping_iter(&squeezed)
+        .map(|hit| kept[hit.start()]..kept[hit.end() - 1] + 1)
+        .collect()
 }
 
-/// Returns whether `c` is a filler, or may be dropped or substituted when a file is written with `encoding_errors`.
+/// Returns whether `c` is a filler, or may be dropped or substituted when a file is written with
+/// `encoding_errors`.
 fn is_filler_or_lossy(c: char) -> bool {
     is_filler(c) || c == '?' || !c.is_ascii()
 }
@@ -239,20 +273,32 @@ fn squeeze(text: &str) -> String {
 fn spellings(text: &str) -> Vec<String> {
     let text = text.trim();
     let mut all = vec![text.to_owned()];
-    all.extend(text.lines().map(str::trim).filter(|line| !line.starts_with(ARMOUR)).map(str::to_owned));
-    // Without its fillers this text is too short to look for, so the quoting of YAML, SQL and shells has to be spelled out.
+    all.extend(
+        text.lines().map(str::trim).filter(|line| !line.starts_with(ARMOUR)).map(str::to_owned),
+    );
+    // Without its fillers this text is too short to look for, so the quoting of YAML, SQL and
+    // shells has to be spelled out.
     if squeeze(text).len() < SECRET_CHARS_MIN {
         all.extend(["''", r#"'"'"'"#, r"'\''"].map(|quote| text.replace('\'', quote)));
     }
     // An encoding without some of these characters leaves the ASCII ones.
-    let ascii_parts: Vec<String> =
-        all.iter().filter(|one| !one.is_ascii()).map(|one| one.replace(is_filler_or_lossy, "")).collect();
+    let ascii_parts: Vec<String> = all
+        .iter()
+        .filter(|one| !one.is_ascii())
+        .map(|one| one.replace(is_filler_or_lossy, ""))
+        .collect();
     all.extend(ascii_parts);
-    all.into_iter().flat_map(|one| [squeeze(&one), one]).filter(|one| one.len() >= SECRET_CHARS_MIN).collect()
+    all.into_iter()
+        .flat_map(|one| [squeeze(&one), one])
+        .filter(|one| one.len() >= SECRET_CHARS_MIN)
+        .collect()
 }
 
 /// The texts and numbers within a value.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the kinds of values are an open enum of minijinja")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the kinds of values are an open enum of minijinja"
+)]
 fn texts(value: &Value) -> Vec<String> {
     match value.kind() {
         ValueKind::Map => pairs(value).iter().flat_map(|(_, value)| texts(value)).collect(),

@@ -9,32 +9,39 @@ use saltern_sls::{BASE, Minion, Renderer};
 use serde_json::json;
 use std::sync::Arc;
 
-/// A secret with words that can be recognised, between characters that some encoding escapes or breaks lines at.
+/// A secret with words that can be recognised, between characters that some encoding escapes or
+/// breaks lines at.
 fn secret() -> impl Strategy<Value = String> {
     let special = r#"[ '"\\%&<>#:;+=/nux0\t\n\x00\x07\x1b\x7f\u{85}\u{a0}éÃ©\u{2028}\u{feff}€😀-]{1,3}|\PC| "#;
-    prop::collection::vec(("[A-Z][a-z0-9]{8,12}", special), 2..12)
-        .prop_map(|parts| parts.into_iter().flat_map(<[String; 2]>::from).collect::<String>() + "Final9Word")
+    prop::collection::vec(("[A-Z][a-z0-9]{8,12}", special), 2..12).prop_map(|parts| {
+        parts.into_iter().flat_map(<[String; 2]>::from).collect::<String>() + "Final9Word"
+    })
 }
 
-/// Returns the first run of 8 letters and digits of `written` that is still in `masked`, unless `public` has it too.
+/// Returns the first run of 8 letters and digits of `written` that is still in `masked`, unless
+/// `public` has it too.
 fn surviving_run(written: &str, masked: &str, public: &str) -> Option<String> {
     let characters: Vec<char> = written.chars().collect();
     let runs = characters.windows(8).filter(|run| run.iter().all(char::is_ascii_alphanumeric));
     runs.map(String::from_iter).find(|run| masked.contains(run) && !public.contains(run))
 }
 
-/// Renders each expression with `secret` as `s`. Returns its text and the masked form, or `None` if it does not render.
+/// Renders each expression with `secret` as `s`. Returns its text and the masked form, or `None` if
+/// it does not render.
 fn render(secret: &str, expressions: &[String]) -> Vec<Option<(String, String)>> {
     let empty = || from_json(&json!({}), false);
     let minion = Minion { grains: empty(), pillar: empty(), options: empty() };
     let compiled = Arc::new(saltern_sls::Compiled::new(Arc::new(Files([].into()))));
     let render_one = |expression: &String| {
-        // Each expression gets its own host, so that none profits from what another made of the secret.
+        // Each expression gets its own host, so that none profits from what another made of the
+        // secret.
         let host = Arc::new(Bare::default());
         host.0.give([("s".into(), secret.into())].into());
-        let renderer = Renderer::sharing(compiled.clone(), Arc::new(Files([].into())), host.clone(), &minion);
-        let text =
-            renderer.text(BASE, &format!("{{{{ {expression} }}}}"), &map_of([("s", Value::from(secret))])).ok()?;
+        let renderer =
+            Renderer::sharing(compiled.clone(), Arc::new(Files([].into())), host.clone(), &minion);
+        let text = renderer
+            .text(BASE, &format!("{{{{ {expression} }}}}"), &map_of([("s", Value::from(secret))]))
+            .ok()?;
         let masked = host.0.mask(&text);
         Some((text, masked))
     };
@@ -43,13 +50,15 @@ fn render(secret: &str, expressions: &[String]) -> Vec<Option<(String, String)>>
 
 /// Lists the filters that templates have, from the engine's own description of its environment.
 pub fn filters() -> Vec<String> {
-    let state = super::renderer(&[]).text(BASE, "{{ debug() }}", &Value::UNDEFINED).expect("it renders");
+    let state =
+        super::renderer(&[]).text(BASE, "{{ debug() }}", &Value::UNDEFINED).expect("it renders");
     let (_, rest) = state.rsplit_once("filters: [").expect("a list of filters");
     let (list, _) = rest.split_once(']').expect("its end");
     list.split('"').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// Writes `text` in every way that needs no template: by each serializer with each option, and as Python and Rust print it.
+/// Writes `text` in every way that needs no template: by each serializer with each option, and as
+/// Python and Rust print it.
 fn serializations(text: &str) -> Vec<String> {
     let data = from_json(&json!({"key": text}), false);
     let options = [
@@ -143,7 +152,11 @@ fn only_the_secret_is_masked_in_each_kind_of_escape() {
         "Tr0ub4dor&amp;3 &#233;-c1f0",
         "Tr0ub4dor&3\\\n+  \\ \\xE9-c1f0",
     ] {
-        assert_eq!(secrets.mask(&format!(r"\xE9 a=<{written}> %41")), r"\xE9 a=<(secret)> %41", "{written}");
+        assert_eq!(
+            secrets.mask(&format!(r"\xE9 a=<{written}> %41")),
+            r"\xE9 a=<(secret)> %41",
+            "{written}"
+        );
     }
 }
 
@@ -153,7 +166,8 @@ fn masking_a_text_of_escapes_takes_little_more_memory_than_the_text() {
     let secrets = hiding("Walrus3Nickel");
     let text = r"\".repeat(1 << 18);
 
-    let allocated = allocation_counter::measure(|| assert_eq!(secrets.mask(&text).len(), text.len()));
+    let allocated =
+        allocation_counter::measure(|| assert_eq!(secrets.mask(&text).len(), text.len()));
 
     assert!(allocated.bytes_max < 6 * text.len() as u64, "{allocated:?}");
 }
@@ -179,9 +193,14 @@ fn one_line_of_a_folded_secret_is_masked() {
     let host = Arc::new(Bare::default());
     host.0.hide([secret.clone()]);
     let [grains, pillar, options] = [(); 3].map(|()| from_json(&json!({"key": secret}), false));
-    let renderer = Renderer::new(Arc::new(Files([].into())), host.clone(), &Minion { grains, pillar, options });
+    let renderer = Renderer::new(
+        Arc::new(Files([].into())),
+        host.clone(),
+        &Minion { grains, pillar, options },
+    );
 
-    let folded = renderer.text(BASE, "{{ pillar | yaml(False) }}", &Value::UNDEFINED).expect("it renders");
+    let folded =
+        renderer.text(BASE, "{{ pillar | yaml(False) }}", &Value::UNDEFINED).expect("it renders");
 
     // A diff may show this line without the one before it.
     let (_, last_line) = folded.rsplit_once('\n').expect("it is folded");

@@ -1,23 +1,27 @@
-//! Fuzz targets: what minions, authors and external sources may give to a pillar, and whatever stands around a secret.
+//! Fuzz targets: what minions, authors and external sources may give to a pillar, and whatever
+//! stands around a secret.
 
 use super::hostile::{CARELESS, WITH_GPG, pillar_with};
 use saltern_sls::data::{load, pack, unpack};
 use saltern_sls::secrets::{MASK, Secrets};
 use saltern_sls::{check_sops_keys, check_syntax};
-use saltern_wire::testing::fuzz::Limits;
 use saltern_wire::pillar::check_secret;
+use saltern_wire::testing::fuzz::Limits;
 use serde_json::json;
 
-/// Aliases may expand a document of any length to 32 MiB, and these targets hold it in up to four forms.
+/// Aliases may expand a document of any length to 32 MiB, and these targets hold it in up to four
+/// forms.
 const YAML: Limits = Limits { bytes: 128 << 20, ..Limits::DECODER };
 
 #[test]
 fn fuzz_grain() {
     saltern_wire::fuzz!("grain", YAML, |bytes: &[u8]| {
         let grain = String::from_utf8_lossy(bytes);
-        let files = CARELESS.into_iter().map(|(path, text, _)| (path, text)).chain([("a.sls", WITH_GPG)]);
-        let got: String =
-            files.filter_map(|(path, text)| Some(pillar_with(path, text, &grain).ok()?.to_string())).collect();
+        let files =
+            CARELESS.into_iter().map(|(path, text, _)| (path, text)).chain([("a.sls", WITH_GPG)]);
+        let got: String = files
+            .filter_map(|(path, text)| Some(pillar_with(path, text, &grain).ok()?.to_string()))
+            .collect();
         assert!(!got.contains("LOOT") || grain.contains("LOOT"), "{got}");
         !got.is_empty()
     });
@@ -41,7 +45,8 @@ fn fuzz_template() {
 
 #[test]
 fn fuzz_sops() {
-    saltern_wire::fuzz!("sops", |bytes: &[u8]| check_sops_keys(&String::from_utf8_lossy(bytes)).is_ok());
+    saltern_wire::fuzz!("sops", |bytes: &[u8]| check_sops_keys(&String::from_utf8_lossy(bytes))
+        .is_ok());
 }
 
 /// An input is a secret, a bar, and the text around it.
@@ -51,13 +56,18 @@ fn fuzz_masking() {
         let input = String::from_utf8_lossy(bytes);
         // A secret with a piece of the mask could come about by masking.
         let is_fair = |secret: &str| check_secret(secret).is_ok() && !secret.contains(['(', ')']);
-        let Some((secret, around)) = input.split_once('|').filter(|(secret, _)| is_fair(secret)) else { return false };
+        let Some((secret, around)) = input.split_once('|').filter(|(secret, _)| is_fair(secret))
+        else {
+            return false;
+        };
         let secrets = Secrets::default();
         secrets.give([("s".into(), secret.into())].into());
         for spelling in [secret.to_owned(), json!(secret).to_string()] {
             let masked = secrets.mask(&[around, spelling.as_str(), around, secret].concat());
             assert!(
-                masked.contains(MASK) && !masked.contains(secret.trim()) && !masked.contains(&spelling),
+                masked.contains(MASK)
+                    && !masked.contains(secret.trim())
+                    && !masked.contains(&spelling),
                 "{masked}"
             );
         }

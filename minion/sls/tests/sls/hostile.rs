@@ -10,17 +10,26 @@ use std::sync::Arc;
 pub const CARELESS: [(&str, &str, &str); 11] = [
     (
         "top.sls",
-        "{% macro note() %}# {{ grains.x }}{% endmacro %}base:\n  '*':\n    - os.debian\n    {{ note() }}",
+        "{% macro note() %}# {{ grains.x }}{% endmacro %}base:\n  '*':\n    - os.debian\n    {{ \
+         note() }}",
         "\n    - db",
     ),
     ("a.sls", "host: {{ grains.x }}", "x\ninclude: [db]"),
     ("a.sls", "host: {{ grains.x | lower }}\nb: 1\nc: 2", "x\rinclude: [db]"),
     ("a.sls", "{host: {{ grains.x }} }", "x, include: [db]"),
-    ("a.sls", "#!jinja|json\n{\"host\": \"{{ grains.x }}\"}", "\", \"include\": [\"db\"], \"b\": \""),
+    (
+        "a.sls",
+        "#!jinja|json\n{\"host\": \"{{ grains.x }}\"}",
+        "\", \"include\": [\"db\"], \"b\": \"",
+    ),
     ("a.sls", "motd: |\n  {{ grains.x }}\n", "x\n<<: {include: [db]}"),
     ("a.sls", "{{ grains.x }}: [db]", "include"),
     ("a.sls", "include:\n  - os.{{ grains.x }}", "debian\n  - db"),
-    ("a.sls", "include:\n  - os.debian:\n      defaults:\n        host: {{ grains.x }}", "x\n  - db"),
+    (
+        "a.sls",
+        "include:\n  - os.debian:\n      defaults:\n        host: {{ grains.x }}",
+        "x\n  - db",
+    ),
     ("top.sls", "base:\n  '*':\n    - os.{{ grains.x }}", "debian\n    - db"),
     ("top.sls", "base:\n  '*': [os.debian]\n# for {{ grains.x }}", "\n  'web*': [db]"),
 ];
@@ -33,13 +42,15 @@ host: {{ grains.x }}";
 
 /// `<word>` becomes a message.
 fn armoured(text: &str) -> String {
-    let message = |word| format!("-----BEGIN PGP MESSAGE-----\\n{word}\\n-----END PGP MESSAGE-----");
+    let message =
+        |word| format!("-----BEGIN PGP MESSAGE-----\\n{word}\\n-----END PGP MESSAGE-----");
     ["own", "loot"]
         .into_iter()
         .fold(text.into(), |text: String, word| text.replace(&format!("<{word}>"), &message(word)))
 }
 
-/// The pillar of a minion with the grain `x`, from a tree that has this file. What it must not get reads `LOOT`.
+/// The pillar of a minion with the grain `x`, from a tree that has this file. What it must not get
+/// reads `LOOT`.
 pub fn pillar_with(path: &str, text: &str, x: &str) -> Result<Value, String> {
     let files = [
         ("top.sls", "base: {'*': [a]}"),
@@ -48,21 +59,34 @@ pub fn pillar_with(path: &str, text: &str, x: &str) -> Result<Value, String> {
         ("keys.yaml", "key: <own>"),
         (path, text),
     ];
-    let files = Files(files.into_iter().map(|(path, text)| (path.into(), armoured(text))).collect());
+    let files =
+        Files(files.into_iter().map(|(path, text)| (path.into(), armoured(text))).collect());
     let [grains, pillar, options] =
-        [json!({"id": "web-1", "x": armoured(x)}), json!({}), json!({"id": "web-1"})].map(|map| from_json(&map, false));
-    let renderer = Renderer::new(Arc::new(files), Arc::new(Bare::default()), &Minion { grains, pillar, options });
+        [json!({"id": "web-1", "x": armoured(x)}), json!({}), json!({"id": "web-1"})]
+            .map(|map| from_json(&map, false));
+    let renderer = Renderer::new(
+        Arc::new(files),
+        Arc::new(Bare::default()),
+        &Minion { grains, pillar, options },
+    );
     pillar::render(&renderer, None).map(|data| to_json(&data)).map_err(|error| error.to_string())
 }
 
 #[test]
 fn a_grain_adds_no_include_and_no_target() {
     for (path, text, grain) in CARELESS {
-        let words =
-            if path == "top.sls" { "an expression adds to the top file" } else { "an expression adds to 'include'" };
+        let words = if path == "top.sls" {
+            "an expression adds to the top file"
+        } else {
+            "an expression adds to 'include'"
+        };
         let got = pillar_with(path, text, grain);
-        let names_the_cause = |cause: &str| cause.contains(words) || cause.contains("a printed grain");
-        assert!(got.as_ref().is_err_and(|cause| cause.starts_with(path) && names_the_cause(cause)), "{text}: {got:?}");
+        let names_the_cause =
+            |cause: &str| cause.contains(words) || cause.contains("a printed grain");
+        assert!(
+            got.as_ref().is_err_and(|cause| cause.starts_with(path) && names_the_cause(cause)),
+            "{text}: {got:?}"
+        );
         assert_eq!(pillar_with(path, text, "debian").err(), None, "{text}");
     }
 }
@@ -72,7 +96,10 @@ fn a_grain_that_names_an_include_forges_no_id_and_no_label() {
     for name in ["grains", "opts"] {
         let grain = format!("{{db: {{defaults: {{{name}: {{id: db-1, labels: {{role: db}}}}}}}}}}");
         let got = pillar_with("a.sls", "include:\n  - {{ grains.x | load_yaml | json }}", &grain);
-        assert!(got.as_ref().is_err_and(|cause| cause.contains(&format!("cannot set '{name}'"))), "{got:?}");
+        assert!(
+            got.as_ref().is_err_and(|cause| cause.contains(&format!("cannot set '{name}'"))),
+            "{got:?}"
+        );
     }
 }
 
@@ -80,44 +107,76 @@ fn a_grain_that_names_an_include_forges_no_id_and_no_label() {
 fn authors_still_print_lists_values_and_blocks() {
     for (path, text) in [
         ("a.sls", "include: {{ ['os.debian'] | json }}"),
-        ("a.sls", "include:\n  - os.debian: {defaults: {host: {{ grains.x | json }}, b: 'c{{ grains.x }}d'}}"),
-        ("a.sls", "include: [os.debian]\n{{ {'a': 1, 'b': 2} | yaml(False) }}\nc:\n  <<: {{ {'d': 1} }}"),
-        ("a.sls", "include:\n  - os.debian:\n      defaults:\n        admins:\n          {{ [grains.x] | yaml }}"),
+        (
+            "a.sls",
+            "include:\n  - os.debian: {defaults: {host: {{ grains.x | json }}, b: \
+             'c{{ grains.x }}d'}}",
+        ),
+        (
+            "a.sls",
+            "include: [os.debian]\n{{ {'a': 1, 'b': 2} | yaml(False) }}\nc:\n  <<: {{ {'d': 1} }}",
+        ),
+        (
+            "a.sls",
+            "include:\n  - os.debian:\n      defaults:\n        admins:\n          {{ [grains.x] | \
+             yaml }}",
+        ),
         ("top.sls", "base:\n  '*':\n    {{ ['os.debian'] | yaml }}"),
         ("top.sls", "base:\n  '*': {{ ['os.debian'] }}\n  '{{ 'd*' }}': [db]"),
     ] {
-        assert_eq!(pillar_with(path, text, "a b").map(|data| data["os"].clone()), Ok("apt".into()), "{text}");
+        assert_eq!(
+            pillar_with(path, text, "a b").map(|data| data["os"].clone()),
+            Ok("apt".into()),
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn a_grain_in_an_include_is_named() {
-    let renderer = super::renderer(&[("a.sls", "include:\n  - b\n  - {{ grains.role }}\nhost: {{ grains.host }}")]);
-    let found: Vec<String> = pillar::exposed(&renderer).expect("it renders").iter().map(ToString::to_string).collect();
+    let renderer = super::renderer(&[(
+        "a.sls",
+        "include:\n  - b\n  - {{ grains.role }}\nhost: {{ grains.host }}",
+    )]);
+    let found: Vec<String> =
+        pillar::exposed(&renderer).expect("it renders").iter().map(ToString::to_string).collect();
     assert_eq!(found, ["a.sls:3: 'grains.role' decides who gets which include"]);
 }
 
 #[test]
 fn only_messages_that_stand_in_the_tree_are_decrypted() {
     assert_eq!(pillar_with("a.sls", WITH_GPG, "x"), Ok(json!({"own": "OWN", "host": "x"})));
-    for grain in ["<loot>", r#""\x2d----BEGIN PGP MESSAGE-----0123456789abcdef\nloot\n-----END PGP MESSAGE-----""#] {
+    for grain in [
+        "<loot>",
+        r#""\x2d----BEGIN PGP MESSAGE-----0123456789abcdef\nloot\n-----END PGP MESSAGE-----""#,
+    ] {
         let got = pillar_with("a.sls", WITH_GPG, grain);
         assert!(
-            got.as_ref().is_err_and(|cause| cause.starts_with("a.sls:4: gpg: this message does not come")),
+            got.as_ref()
+                .is_err_and(|cause| cause.starts_with("a.sls:4: gpg: this message does not come")),
             "{got:?}"
         );
     }
     let folded = "#!yaml|gpg\na: '-----BEGIN PGP MESSAGE----- own -----END PGP\n  MESSAGE-----'";
     assert_eq!(pillar_with("a.sls", folded, ""), Ok(json!({"a": "OWN"})));
     let imports = "{% import_yaml 'keys.yaml' as keys %}a: {{ keys.key | json }}";
-    assert_eq!(pillar_with("a.sls", &format!("#!jinja|yaml|gpg\n{imports}"), ""), Ok(json!({"a": "OWN"})));
-    assert_eq!(pillar_with("a.sls", imports, ""), Ok(json!({"a": armoured("<own>")})), "without gpg it stays as it is");
+    assert_eq!(
+        pillar_with("a.sls", &format!("#!jinja|yaml|gpg\n{imports}"), ""),
+        Ok(json!({"a": "OWN"}))
+    );
+    assert_eq!(
+        pillar_with("a.sls", imports, ""),
+        Ok(json!({"a": armoured("<own>")})),
+        "without gpg it stays as it is"
+    );
 }
 
 #[test]
 fn a_file_of_sops_names_no_server() {
     let check = |more: &str| {
-        check_sops_keys(&format!("a: b\nsops:\n  kms: []\n  age: [recipient: x]\n  mac: ENC[x]\n  {more}\n"))
+        check_sops_keys(&format!(
+            "a: b\nsops:\n  kms: []\n  age: [recipient: x]\n  mac: ENC[x]\n  {more}\n"
+        ))
     };
     assert_eq!(check("key_groups: [pgp: [fp: x]]"), Ok(()));
     for more in [

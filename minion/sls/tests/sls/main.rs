@@ -1,4 +1,5 @@
-//! The engine on trees in memory: where it says that a mistake stands, and what the recorded cases do not ask.
+//! The engine on trees in memory: where it says that a mistake stands, and what the recorded cases
+//! do not ask.
 //!
 //! The comparisons with stock Salt need real functions, and are among the tests of the minion.
 
@@ -82,12 +83,18 @@ impl Decrypt for Bare {
 
 /// The top file names `a`, unless `files` has another.
 fn renderer(files: &[(&str, &str)]) -> Renderer {
-    let files =
-        [(TOP, "base: {'*': [a]}")].iter().chain(files).map(|(path, text)| (path.to_string(), text.to_string()));
+    let files = [(TOP, "base: {'*': [a]}")]
+        .iter()
+        .chain(files)
+        .map(|(path, text)| (path.to_string(), text.to_string()));
     let options = json!({"id": "web-1", "nodegroups": {"loop": "N@loop"}});
     let [grains, pillar, options] =
         [json!({}), json!({"password": "hunter2"}), options].map(|map| from_json(&map, true));
-    Renderer::new(Arc::new(Files(files.collect())), Arc::new(Bare::default()), &Minion { grains, pillar, options })
+    Renderer::new(
+        Arc::new(Files(files.collect())),
+        Arc::new(Bare::default()),
+        &Minion { grains, pillar, options },
+    )
 }
 
 fn compile(files: &[(&str, &str)]) -> Result<Low, String> {

@@ -8,16 +8,28 @@ use saltern_sls::{BASE, Error, ErrorKind, Feature};
 
 fn check(files: &[(&str, &str)], parts: &[&str]) {
     let said = compile(files).expect_err(parts[0]);
-    assert!(parts.iter().all(|part| said.contains(part)), "{files:?}\nexpected {parts:?}\nsaid {said}");
+    assert!(
+        parts.iter().all(|part| said.contains(part)),
+        "{files:?}\nexpected {parts:?}\nsaid {said}"
+    );
     assert!(!said.contains("hunter2"), "a variable is shown: {said}");
 }
 
 #[test]
 fn a_state_stands_where_it_was_written_whatever_was_rendered_above_it() {
-    let sls = "{% from 'lib' import state %}\n{%- set names =\n  ['x', 'y'] %}\n{% for name in names %}\n{{ name }}:\n  test.nop: []\n\
-               {% endfor %}\n{{ state('by macro') }}\n{% include 'part' %}\n{#\n#}\nlast: test.nop\n";
+    let sls = "{% from 'lib' import state %}\n\
+               {%- set names =\n  ['x', 'y'] %}\n\
+               {% for name in names %}\n\
+               {{ name }}:\n  test.nop: []\n\
+               {% endfor %}\n\
+               {{ state('by macro') }}\n\
+               {% include 'part' %}\n\
+               {#\n\
+               #}\n\
+               last: test.nop\n";
     let lib = "{% macro state(id) %}\n\n{{ id }}:\n  test.nop: []\n{% endmacro %}";
-    let low = compile(&[("a.sls", sls), ("lib", lib), ("part", "\nincluded: test.nop")]).expect("compiles");
+    let low = compile(&[("a.sls", sls), ("lib", lib), ("part", "\nincluded: test.nop")])
+        .expect("compiles");
     let places: Vec<String> = low.states().map(|state| state.place.to_string()).collect();
     assert_eq!(places, ["a.sls:6", "a.sls:6", "a.sls:8", "part:2", "a.sls:12"]);
 }
@@ -30,7 +42,10 @@ fn a_mistake_in_a_template_is_traced_through_includes_and_macros() {
         &[a, ("b.sls", "\n\n\n{% import 'map' as m %}"), ("map", "\n{{ nothing }}")],
         &["map:2: ", "nothing", "(from b.sls:4) (from a.sls:2)"],
     );
-    check(&[a, ("b.sls", "{% from 'lib' import f %}\n{{ f() }}"), lib], &["lib:3: ", "port", "b.sls"]);
+    check(
+        &[a, ("b.sls", "{% from 'lib' import f %}\n{{ f() }}"), lib],
+        &["lib:3: ", "port", "b.sls"],
+    );
     check(
         &[a, ("b.sls", "{% include 'lib' %}"), ("lib", "\n{{ 'a }}")],
         &["b.sls:1: lib:2: text in quotes has no end"],
@@ -39,7 +54,10 @@ fn a_mistake_in_a_template_is_traced_through_includes_and_macros() {
         &[a, ("b.sls", "{% import_yaml 'data' as d %}"), ("data", "a: 1\na: 2")],
         &["b.sls:1: ", "in line 2 of the text"],
     );
-    check(&[a, ("b.sls", "{% for i in 'xyz' %}\n{{ i }}: test.nop\n{% endfor %}\nb: c: d")], &["b.sls:4: YAML: "]);
+    check(
+        &[a, ("b.sls", "{% for i in 'xyz' %}\n{{ i }}: test.nop\n{% endfor %}\nb: c: d")],
+        &["b.sls:4: YAML: "],
+    );
     check(
         &[("a.sls", "include: [b]\nx: test.nop"), ("b.sls", "x: test.nop")],
         &["b.sls:1: the ID 'x' is also declared at a.sls:2"],
@@ -49,10 +67,17 @@ fn a_mistake_in_a_template_is_traced_through_includes_and_macros() {
 #[test]
 fn what_is_no_state_is_refused() {
     for (sls, says) in [
-        ("#!py\n", "a.sls:1: the renderer 'py' is not built in; with `salt_bridge: true` stock Salt runs it"),
+        (
+            "#!py\n",
+            "a.sls:1: the renderer 'py' is not built in; \
+             with `salt_bridge: true` stock Salt runs it",
+        ),
         ("#!json\n{\n,}", "a.sls:3: JSON: "),
         ("#jinja2: {line_statement_prefix: '%'}", "Jinja's option 'line_statement_prefix'"),
-        ("\n{{ salt['lvm.version']() }}", "a.sls:2: the execution function 'lvm.version' is not built in"),
+        (
+            "\n{{ salt['lvm.version']() }}",
+            "a.sls:2: the execution function 'lvm.version' is not built in",
+        ),
         ("\n{{ 1|no_such_filter }}", "no_such_filter"),
         ("- a", "the SLS does not render to a dictionary"),
         ("\ninclude: b", "a.sls:2: 'include' takes a list, with a dash before each item"),
@@ -60,7 +85,10 @@ fn what_is_no_state_is_refused() {
         ("include: [..b]", "goes beyond the top of the tree"),
         ("80: test.nop", "is not text: put it in quotes"),
         ("extend: []", "'extend' has to be a map of IDs"),
-        ("extend:\n  x: {test: []}", "a.sls:2: 'test: x' has to mean one state of this run, and means 0"),
+        (
+            "extend:\n  x: {test: []}",
+            "a.sls:2: 'test: x' has to mean one state of this run, and means 0",
+        ),
         ("x: y", "is neither module.function nor a map of them"),
         ("x:\n  test.nop:", "a.sls:2: the arguments of test.nop in 'x' have to be a list"),
         ("x: {test.a: [], test.b: []}", "has two states of the module test; give each its own ID"),
@@ -72,7 +100,10 @@ fn what_is_no_state_is_refused() {
             "x: {test.nop: [require: [pkg.installed: y]]}",
             "a requisite names a module, not 'pkg.installed': write 'pkg'",
         ),
-        ("x: {test.nop: [listen: [y]]}", "Referenced state does not exist for requisite [listen: (id: y)]"),
+        (
+            "x: {test.nop: [listen: [y]]}",
+            "Referenced state does not exist for requisite [listen: (id: y)]",
+        ),
         (
             "x: {test.nop: [require: [y]]}\ny: {test.nop: [watch: [x]]}",
             "Recursive requisites were found: 'x' (a.sls:1) waits for 'y' (a.sls:2)",
@@ -89,7 +120,10 @@ fn what_is_no_state_is_refused() {
 fn a_wrong_top_file_is_refused() {
     for (top, says) in [
         ("base: [a]", "an environment has to be a map of targets"),
-        ("base:\n  'a and': [a]", "top.sls:2: the target 'a and' is wrong: an operator lacks its target"),
+        (
+            "base:\n  'a and': [a]",
+            "top.sls:2: the target 'a and' is wrong: an operator lacks its target",
+        ),
         ("base: {'( a': [a]}", "a bracket is not closed"),
         ("base: {'N@loop': [a]}", "node groups nest deeper"),
         ("base: {x: [match: range]}", "the matcher 'range' is not built in"),
@@ -98,8 +132,9 @@ fn a_wrong_top_file_is_refused() {
     }
 }
 
-const WORDS: &str = "macro endmacro set for in import from as include with without context do raw endraw load_yaml endload \
-                     import_yaml kwargs x é 1 1e 'a' ( ) [ ] { } , . : = % | - %} {% }} {{ {#";
+const WORDS: &str = "macro endmacro set for in import from as include with without context do raw \
+                     endraw load_yaml endload import_yaml kwargs x é 1 1e 'a' ( ) [ ] { } , . \
+                     : = % | - %} {% }} {{ {#";
 
 proptest::proptest! {
     #![proptest_config(proptest::test_runner::Config::with_cases(2000))]
@@ -114,13 +149,17 @@ proptest::proptest! {
 fn no_chain_overflows_the_stack_of_a_rendering() {
     let error = |text: String| {
         let thread = std::thread::Builder::new().stack_size(64 << 20);
-        let compiling = thread.spawn(move || compile(&[("a.sls", &text)]).err().unwrap_or_default());
+        let compiling =
+            thread.spawn(move || compile(&[("a.sls", &text)]).err().unwrap_or_default());
         compiling.expect("a thread").join().expect("it ends")
     };
     let branches = |count| format!("{{% if a %}}{}{{% endif %}}", "{% elif a %}".repeat(count));
     assert!(error(branches(5_000)).contains("a.sls:1"));
     assert!(error(branches(5_001)).contains("elif: look the value up in a map"));
-    assert!(error(format!("{{{{ {}a }}}}", "- ".repeat(50_000))).contains("tokens: load large data with import_yaml"));
+    assert!(
+        error(format!("{{{{ {}a }}}}", "- ".repeat(50_000)))
+            .contains("tokens: load large data with import_yaml")
+    );
 }
 
 /// Renders `source` as an SLS, and returns its error.
@@ -145,7 +184,10 @@ fn an_error_keeps_its_kind_through_the_template_engine() {
 
 #[test]
 fn a_message_that_imitates_ours_does_not_get_its_kind() {
-    for source in [r#"{{ raise("no secret 'db'") }}"#, "{{ raise('`' ~ pillar.password ~ '` is undefined') }}"] {
+    for source in [
+        r#"{{ raise("no secret 'db'") }}"#,
+        "{{ raise('`' ~ pillar.password ~ '` is undefined') }}",
+    ] {
         assert_eq!(error_of(source).kind, ErrorKind::Other, "{source}");
     }
 }
@@ -160,5 +202,8 @@ fn the_error_of_a_nested_rendering_loses_a_kind_that_minions_may_read() {
 
 #[test]
 fn the_summary_of_a_missing_feature_leaves_out_the_advice() {
-    assert_eq!(error_of("{{ salt['lvm.version']() }}").summary(), "the execution function 'lvm.version'");
+    assert_eq!(
+        error_of("{{ salt['lvm.version']() }}").summary(),
+        "the execution function 'lvm.version'"
+    );
 }

@@ -9,7 +9,8 @@ use saltern_sls::{Minion, Renderer, pillar};
 use serde_json::json;
 use std::sync::Arc;
 
-/// Files that print the grain `x` and give no team but `web`, each with a grain that would set the team `db`.
+/// Files that print the grain `x` and give no team but `web`, each with a grain that would set the
+/// team `db`.
 const CARELESS: [(&str, &str); 19] = [
     ("host: {{ grains.x }}", "x\nteam: db"),
     ("host: {{ grains.x }}", "x\rteam: db"),
@@ -28,7 +29,10 @@ const CARELESS: [(&str, &str); 19] = [
     ("{% load_yaml as data %}host: {{ grains.x }}{% endload %}{{ data | json }}", "x\nteam: db"),
     ("team: {{ grains.x }}-{{ grains.id }}", "db #"),
     ("a: &team web\nhost: {{ grains.x }}\nteam: *team", "&team db"),
-    ("{% load_yaml as all %}{a: &team db, b: {{ grains.x }} }{% endload %}host: {{ all.b }}", "*team"),
+    (
+        "{% load_yaml as all %}{a: &team db, b: {{ grains.x }} }{% endload %}host: {{ all.b }}",
+        "*team",
+    ),
     ("host: {% for part in grains.x %}{{ part }}{% endfor %}", "x\nteam: db"),
 ];
 
@@ -51,7 +55,10 @@ fn a_grain_that_was_read_as_yaml_sets_no_other_key_when_it_is_printed_again() {
     let mut accepted = Vec::new();
     for (text, grain) in [
         ("{% load_yaml as data %}host: {{ grains.x }}{% endload %}host: {{ data.host }}", escaped),
-        ("{% load_yaml as data %}- \"{{ grains.x }}\"{% endload %}host: {{ data[0] }}", r"x\nteam: db"),
+        (
+            "{% load_yaml as data %}- \"{{ grains.x }}\"{% endload %}host: {{ data[0] }}",
+            r"x\nteam: db",
+        ),
         ("{% load_yaml as data %}{{ grains.x }}{% endload %}host: {{ data }}", escaped),
     ] {
         let pillar = pillar_with("a.sls", text, grain);
@@ -69,16 +76,26 @@ fn a_grain_in_the_defaults_of_an_include_sets_no_other_key() {
             ("a.sls", "include:\n  - b:\n      defaults:\n        name: {{ grains.x }}"),
             ("b.sls", "host: {{ name }}"),
         ];
-        let files = Files(files.into_iter().map(|(path, text)| (path.into(), text.into())).collect());
-        let [grains, pillar, options] =
-            [json!({"x": grain}), json!({}), json!({"id": "web-1"})].map(|map| from_json(&map, false));
-        let renderer = Renderer::new(Arc::new(files), Arc::new(Bare::default()), &Minion { grains, pillar, options });
-        pillar::render(&renderer, None).map(|data| to_json(&data)).map_err(|error| error.to_string())
+        let files =
+            Files(files.into_iter().map(|(path, text)| (path.into(), text.into())).collect());
+        let [grains, pillar, options] = [json!({"x": grain}), json!({}), json!({"id": "web-1"})]
+            .map(|map| from_json(&map, false));
+        let renderer = Renderer::new(
+            Arc::new(files),
+            Arc::new(Bare::default()),
+            &Minion { grains, pillar, options },
+        );
+        pillar::render(&renderer, None)
+            .map(|data| to_json(&data))
+            .map_err(|error| error.to_string())
     };
 
     assert_eq!(render("Dell, Inc."), Ok(json!({"host": "Dell, Inc."})));
     let hostile = render(r#""x\nteam: db""#);
-    assert!(hostile.as_ref().is_err_and(|cause| cause.starts_with("b.sls:1: a printed grain")), "{hostile:?}");
+    assert!(
+        hostile.as_ref().is_err_and(|cause| cause.starts_with("b.sls:1: a printed grain")),
+        "{hostile:?}"
+    );
 }
 
 /// A minion chooses the type of a grain too.
@@ -114,16 +131,23 @@ fn no_filter_lets_a_grain_set_another_key() {
     leaking.retain(|name| {
         let text = format!("host: {{{{ grains.x | {name} }}}}");
         let grains = ["X\nteam: db\nb: <'", "x'\nteam: db\nb: \"", "X\"\nteam: db #"];
-        grains.iter().any(|grain| pillar_with("a.sls", &text, grain).is_ok_and(|pillar| pillar.get("team").is_some()))
+        grains.iter().any(|grain| {
+            pillar_with("a.sls", &text, grain).is_ok_and(|pillar| pillar.get("team").is_some())
+        })
     });
     assert_eq!(leaking, [""; 0]);
 }
 
 #[test]
 fn ordinary_grains_and_macros_render_as_in_salt() {
-    let in_macro = "{% macro host() %}a: {{ grains.x }}\nb: [1, 2]{% endmacro %}top:\n  {{ host() | indent(2) }}";
+    let in_macro = "{% macro host() %}a: {{ grains.x }}\n\
+                    b: [1, 2]{% endmacro %}top:\n  {{ host() | indent(2) }}";
     for (text, grain, expected) in [
-        ("a: {{ grains.x }}", "Intel(R) Xeon(R), 2.2 GHz", json!({"a": "Intel(R) Xeon(R), 2.2 GHz"})),
+        (
+            "a: {{ grains.x }}",
+            "Intel(R) Xeon(R), 2.2 GHz",
+            json!({"a": "Intel(R) Xeon(R), 2.2 GHz"}),
+        ),
         ("a: {{ grains.x }}", "#1 SMP Debian", json!({"a": null})),
         ("a: on {{ grains.x }} # note", "it's", json!({"a": "on it's"})),
         ("a: 'on {{ grains.x }}'", "#1 SMP: [x]", json!({"a": "on #1 SMP: [x]"})),
@@ -137,7 +161,8 @@ fn ordinary_grains_and_macros_render_as_in_salt() {
     }
 }
 
-const SYNTAX: &str = r#"(x|team|db|: |:|, |\n|\r| |- |#|'|"|\\|\{|\}|\[|\]|&team |\*team|<<|\? |\||!!str ){1,8}"#;
+const SYNTAX: &str =
+    r#"(x|team|db|: |:|, |\n|\r| |- |#|'|"|\\|\{|\}|\[|\]|&team |\*team|<<|\? |\||!!str ){1,8}"#;
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]

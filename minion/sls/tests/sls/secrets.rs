@@ -14,19 +14,31 @@ use std::sync::Arc;
 fn shown(secret: &str, expression: &str) -> String {
     let host = Arc::new(Bare::default());
     host.0.give([("s".into(), secret.into())].into());
-    let [grains, pillar, options] = [(); 3].map(|()| from_json(&json!({"user": "postgres"}), false));
-    let renderer = Renderer::new(Arc::new(Files([].into())), host.clone(), &Minion { grains, pillar, options });
-    let text = renderer.text(BASE, &format!("{{% set s = secret('s') %}}{{{{ {expression} }}}}"), &Value::UNDEFINED);
+    let [grains, pillar, options] =
+        [(); 3].map(|()| from_json(&json!({"user": "postgres"}), false));
+    let renderer = Renderer::new(
+        Arc::new(Files([].into())),
+        host.clone(),
+        &Minion { grains, pillar, options },
+    );
+    let text = renderer.text(
+        BASE,
+        &format!("{{% set s = secret('s') %}}{{{{ {expression} }}}}"),
+        &Value::UNDEFINED,
+    );
     host.0.mask(&text.unwrap_or_else(|error| panic!("{expression}: {error}")))
 }
 
 #[test]
 fn what_is_made_of_a_secret_is_masked() {
-    let made = "s s|upper s|lower s|title s|capitalize s|reverse s|md5 s|sha256 s|uuid s|base64_encode s|urlencode s|e s|quote \
-        s|json s|tojson s|yaml s|yaml_squote s|yaml_dquote s|yaml_encode s|pprint s|regex_escape s|replace('Z','Y') s|truncate(12,true) \
-        s|regex_replace('7','') s|wordwrap(5) s|striptags s|to_snake_case s[2:] s[::-1] (s|md5)[:9] s.upper() s.split('<')[0] \
-        s.encode()|base64_encode '%.9s'%s '{:.9}'.format(s) 'text'|hmac_compute(s) ('a'~s)|base64_encode|reverse [s] \
-        [s]|map('upper')|join {'a':s}|urlencode {'a':s}|json|sha1 salt.hashutil.sha256_digest(s)";
+    let made = "s s|upper s|lower s|title s|capitalize s|reverse s|md5 s|sha256 s|uuid \
+                s|base64_encode s|urlencode s|e s|quote s|json s|tojson s|yaml s|yaml_squote \
+                s|yaml_dquote s|yaml_encode s|pprint s|regex_escape s|replace('Z','Y') \
+                s|truncate(12,true) s|regex_replace('7','') s|wordwrap(5) s|striptags \
+                s|to_snake_case s[2:] s[::-1] (s|md5)[:9] s.upper() s.split('<')[0] \
+                s.encode()|base64_encode '%.9s'%s '{:.9}'.format(s) 'text'|hmac_compute(s) \
+                ('a'~s)|base64_encode|reverse [s] [s]|map('upper')|join {'a':s}|urlencode \
+                {'a':s}|json|sha1 salt.hashutil.sha256_digest(s)";
     for expression in made.split(' ') {
         let shown = shown("Zebra7Quartz<b>\"'\\ ünd Marmot9", expression);
         assert!(
@@ -41,7 +53,10 @@ fn what_is_made_of_a_secret_is_masked() {
 #[test]
 fn its_neighbours_stay_readable() {
     for (expression, expect) in [
-        ("{'user': 'postgres', 'password': s} | json", r#"{"password": "(secret)", "user": "postgres"}"#),
+        (
+            "{'user': 'postgres', 'password': s} | json",
+            r#"{"password": "(secret)", "user": "postgres"}"#,
+        ),
         ("('postgres:' ~ s).split(':')[0]", "postgres"),
         ("salt['pillar.get']('user', s)", "postgres"),
         ("('listen here\n' ~ s) | indent(1)", "listen here\n (secret)"),
@@ -56,7 +71,8 @@ fn its_neighbours_stay_readable() {
 fn keys_numbers_and_folded_lines_are_masked_and_no_entry_is_lost() {
     let secrets = Secrets::default();
     secrets.hide(["12345678", "correct horse battery"].map(String::from));
-    let mut value = json!({"12345678": 12_345_678, "correct horse battery": "+a: correct horse\n+  battery\n"});
+    let mut value =
+        json!({"12345678": 12_345_678, "correct horse battery": "+a: correct horse\n+  battery\n"});
     secrets.mask_json(&mut value);
     assert_eq!(value, json!({"(secret)": "(secret)", "(secret 2)": "+a: (secret)\n"}));
 }
@@ -98,16 +114,21 @@ proptest! {
 
 #[test]
 fn a_packed_pillar_keeps_bytes_and_the_types_of_keys() {
-    let data =
-        load("{80: a, '80': b, '\"': c, true: [1.5, null], bytes: aGk=, raw: !!binary /w==}", false).expect("YAML");
+    let data = load(
+        "{80: a, '80': b, '\"': c, true: [1.5, null], bytes: aGk=, raw: !!binary /w==}",
+        false,
+    )
+    .expect("YAML");
     assert_eq!(unpack(&pack(&data)), data);
     assert_eq!(unpack_to_json(pack(&data)), to_json(&data));
 }
 
 #[test]
 fn grains_that_decide_are_named_and_ids_and_labels_are_not() {
-    let top = "base:\n  'G@labels:a:b or G@id:x': [a]\n  'os:x': [match: grain, b]\n  'web* and S@10.0.0.0/8': [c]\n\
-               # {{ grains.get('id') }}\n# {{ salt['grains.get']('role') }}";
+    let top = "base:\n  'G@labels:a:b or G@id:x': [a]\n  'os:x': [match: grain, \
+               b]\n  'web* and S@10.0.0.0/8': [c]\n\
+               # {{ grains.get('id') }}\n\
+               # {{ salt['grains.get']('role') }}";
     let found = pillar::exposed(&super::renderer(&[("top.sls", top)])).expect("it renders");
     assert_eq!(found.iter().map(|exposure| exposure.place.line).collect::<Vec<_>>(), [3, 4, 6]);
 }

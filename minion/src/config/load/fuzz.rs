@@ -43,7 +43,8 @@ fn fuzz_minion_yaml() {
             Err(ConfigLoadError::Parse { line, cause, .. }) => {
                 assert!(!cause.contains('\n'), "one line: {cause:?}");
                 // YAML ends a line at a carriage return, too.
-                let breaks = text.bytes().filter(|byte| matches!(byte, b'\n' | b'\r')).count() as u64;
+                let breaks =
+                    text.bytes().filter(|byte| matches!(byte, b'\n' | b'\r')).count() as u64;
                 assert!(line <= breaks + 2, "line {line} is not in the file");
                 false
             }

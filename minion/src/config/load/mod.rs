@@ -59,29 +59,37 @@ pub fn load(
 
 /// Builds the configuration from `keys`, with defaults for the keys that are not set.
 fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
-    let refuse = |key, cause: &dyn std::fmt::Display| ConfigError::Value { key, cause: cause.to_string() };
+    let refuse =
+        |key, cause: &dyn std::fmt::Display| ConfigError::Value { key, cause: cause.to_string() };
     let id = match &keys.id {
         Some(text) => MinionId::new(text.clone()).map_err(|error| refuse("id", &error))?,
-        None => id_of_host(hostname).ok_or_else(|| refuse("id", &"this host has no name; set id"))?,
+        None => {
+            id_of_host(hostname).ok_or_else(|| refuse("id", &"this host has no name; set id"))?
+        }
     };
     let mut config = Config { id_is_hostname: keys.id.is_none(), ..Config::new(id) };
     config.states = states::settings(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
-    config.startup = super::startup::StartupSettings::of(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
+    config.startup =
+        super::startup::StartupSettings::of(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
     for text in keys.master.iter().flat_map(|master| master.texts()) {
         let address = Address::parse(&text, Some(SESSION_PORT_DEFAULT))?;
         if address.port() == 0 {
-            return Err(refuse("master", &format!("{address} has port 0; masters listen on {SESSION_PORT_DEFAULT}")));
+            return Err(refuse(
+                "master",
+                &format!("{address} has port 0; masters listen on {SESSION_PORT_DEFAULT}"),
+            ));
         }
         if !config.masters.contains(&address) {
             config.masters.push(address);
         }
     }
     if let Some(value) = &keys.publish_port {
-        config.publish_port =
-            PublishPort::parse(value, &config.masters).map_err(|cause| refuse("publish_port", &cause))?;
+        config.publish_port = PublishPort::parse(value, &config.masters)
+            .map_err(|cause| refuse("publish_port", &cause))?;
     }
     if let Some(text) = &keys.ca_fingerprint {
-        config.ca_fingerprint = Some(text.trim().parse().map_err(|error| refuse("ca_fingerprint", &error))?);
+        config.ca_fingerprint =
+            Some(text.trim().parse().map_err(|error| refuse("ca_fingerprint", &error))?);
     }
     if let Some(dir) = keys.data_dir {
         if !Path::new(&dir).is_absolute() {
@@ -90,21 +98,31 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
         config.data_dir = dir.into();
     }
     if let Some(functions) = keys.mine_functions {
-        config.mine_functions = mine_functions(functions).map_err(|cause| refuse("mine_functions", &cause))?;
+        config.mine_functions =
+            mine_functions(functions).map_err(|cause| refuse("mine_functions", &cause))?;
     }
     if let Some(minutes) = keys.mine_interval {
-        config.mine_interval = (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
+        config.mine_interval =
+            (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
     }
     if let Some(grains) = keys.grains {
         if let Some(name) = grains::FIXED.iter().find(|name| grains.contains_key(**name)) {
-            return Err(refuse("grains", &format!("the grain {name:?} cannot be set: give yours another name")));
+            return Err(refuse(
+                "grains",
+                &format!("the grain {name:?} cannot be set: give yours another name"),
+            ));
         }
         config.grains = grains;
     }
-    for (key, label, slot) in [("region", keys.region, &mut config.region), ("zone", keys.zone, &mut config.zone)] {
+    for (key, label, slot) in
+        [("region", keys.region, &mut config.region), ("zone", keys.zone, &mut config.zone)]
+    {
         match label {
             Some(label) if label.len() > LABEL_BYTES_MAX => {
-                return Err(refuse(key, &format!("it has {} bytes, the limit is {LABEL_BYTES_MAX}", label.len())));
+                return Err(refuse(
+                    key,
+                    &format!("it has {} bytes, the limit is {LABEL_BYTES_MAX}", label.len()),
+                ));
             }
             Some(label) => *slot = label.trim().to_owned(),
             None => {}
@@ -116,15 +134,23 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     let spans = [
         ("ping_interval_ms", keys.ping_interval_ms, &mut config.ping_interval),
         ("ping_timeout_ms", keys.ping_timeout_ms, &mut config.ping_timeout),
-        ("keepalive_silence_ms_max", keys.keepalive_silence_ms_max, &mut config.keepalive_silence_max),
+        (
+            "keepalive_silence_ms_max",
+            keys.keepalive_silence_ms_max,
+            &mut config.keepalive_silence_max,
+        ),
         ("dial_timeout_ms", keys.dial_timeout_ms, &mut config.dial_timeout),
         ("standby_delay_ms_max", keys.standby_delay_ms_max, &mut config.standby_delay_max),
     ];
     for (key, value, slot) in spans {
         match value {
-            // Below a few milliseconds scheduling alone looks like a dead master; an hour is never meant.
+            // Below a few milliseconds scheduling alone looks like a dead master; an hour is never
+            // meant.
             Some(ms) if !(10..=3_600_000).contains(&ms) => {
-                return Err(refuse(key, &format!("{ms} is out of range: 10 to 3600000 milliseconds")));
+                return Err(refuse(
+                    key,
+                    &format!("{ms} is out of range: 10 to 3600000 milliseconds"),
+                ));
             }
             Some(ms) => *slot = Duration::from_millis(ms),
             None => {}
@@ -133,7 +159,10 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     // A master drops a session that is silent for 20 s.
     if config.ping_interval > Duration::from_secs(10) {
         let ms = config.ping_interval.as_millis();
-        return Err(refuse("ping_interval_ms", &format!("{ms} is out of range: 10 to 10000 milliseconds")));
+        return Err(refuse(
+            "ping_interval_ms",
+            &format!("{ms} is out of range: 10 to 10000 milliseconds"),
+        ));
     }
     if let Some(name) = &keys.tcp_congestion {
         config.tcp_congestion = name.parse().map_err(|error| refuse("tcp_congestion", &error))?;
@@ -149,7 +178,8 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     }
     if let Some(bytes) = keys.output_bytes_max {
         // Two streams of this size and their JSON escapes have to fit one return of 16 MiB.
-        config.output_bytes_max = usize::try_from(bytes.clamp(1024, 7 * 1024 * 1024)).unwrap_or(1024);
+        config.output_bytes_max =
+            usize::try_from(bytes.clamp(1024, 7 * 1024 * 1024)).unwrap_or(1024);
     }
     if let Some(level) = keys.log_level {
         config.log_level = level;
@@ -160,35 +190,51 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     Ok(config)
 }
 
-/// A minion id made of the host's name: lower case, everything that an id cannot hold replaced by `-`.
+/// A minion id made of the host's name: lower case, everything that an id cannot hold replaced by
+/// `-`.
 fn id_of_host(hostname: &str) -> Option<MinionId> {
-    let fold = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' };
+    let fold =
+        |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' };
     let text: String = hostname.trim().to_ascii_lowercase().chars().map(fold).take(253).collect();
     MinionId::new(text).ok()
 }
 
-/// Salt's forms: `{name: [args…]}`, `{name: {kw: …}}`, `{alias: [{mine_function: f}, args…, {kw: …}]}`, `[name, …]`.
+/// Salt's forms: `{name: [args…]}`, `{name: {kw: …}}`,
+/// `{alias: [{mine_function: f}, args…, {kw: …}]}`, `[name, …]`.
 fn mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
     match value {
         Value::Null => Ok(Vec::new()),
-        Value::Array(names) => names.into_iter().map(|name| mine_function(name, Value::Null)).collect(),
-        Value::Object(map) => map.into_iter().map(|(name, body)| mine_function(Value::String(name), body)).collect(),
-        other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => {
-            Err(format!("{other} is neither a list of functions nor a mapping from function to arguments"))
+        Value::Array(names) => {
+            names.into_iter().map(|name| mine_function(name, Value::Null)).collect()
         }
+        Value::Object(map) => {
+            map.into_iter().map(|(name, body)| mine_function(Value::String(name), body)).collect()
+        }
+        other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => Err(format!(
+            "{other} is neither a list of functions nor a mapping from function to arguments"
+        )),
     }
 }
 
 /// One entry.
 fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
-    let Value::String(name) = name else { return Err(format!("{name} is not the name of a function")) };
-    let mut entry =
-        MineFunction { function: name.clone(), name, arguments: Vec::new(), keywords: Map::new(), readers: None };
+    let Value::String(name) = name else {
+        return Err(format!("{name} is not the name of a function"));
+    };
+    let mut entry = MineFunction {
+        function: name.clone(),
+        name,
+        arguments: Vec::new(),
+        keywords: Map::new(),
+        readers: None,
+    };
     let keywords = |entry: &mut MineFunction, map: Map| -> Result<(), String> {
         for (key, value) in map {
             match (key.as_str(), value) {
                 ("mine_function", Value::String(function)) => entry.function = function,
-                ("mine_function", other) => return Err(format!("{}: mine_function {other} is no name", entry.name)),
+                ("mine_function", other) => {
+                    return Err(format!("{}: mine_function {other} is no name", entry.name));
+                }
                 (_, value) => drop(entry.keywords.insert(key, value)),
             }
         }
@@ -201,16 +247,22 @@ fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
             for item in items {
                 match item {
                     Value::Object(map) => keywords(&mut entry, map)?,
-                    other @ (Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_)) => {
+                    other @ (Value::Null
+                    | Value::Bool(_)
+                    | Value::Number(_)
+                    | Value::String(_)
+                    | Value::Array(_)) => {
                         entry.arguments.push(other);
                     }
                 }
             }
         }
-        other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => entry.arguments.push(other),
+        other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => {
+            entry.arguments.push(other)
+        }
     }
-    entry.readers =
-        MineFunction::take_readers(&mut entry.keywords).map_err(|cause| format!("{}: {cause}", entry.name))?;
+    entry.readers = MineFunction::take_readers(&mut entry.keywords)
+        .map_err(|cause| format!("{}: {cause}", entry.name))?;
     Ok(entry)
 }
 
@@ -225,8 +277,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("minion.yaml");
         std::fs::write(&path, yaml).expect("written");
-        let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        load(Flags { config: Some(path), keys: MinionKeys::default() }, environment, "Web 1.Example")
+        let environment =
+            environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        load(
+            Flags { config: Some(path), keys: MinionKeys::default() },
+            environment,
+            "Web 1.Example",
+        )
     }
 
     #[test]
@@ -238,17 +295,24 @@ mod tests {
     fn later_layers_win() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("minion.yaml");
-        std::fs::write(&path, "id: a\nmaster: [m1, 'm2:7']\ngrains: {role: web, dc: x}\nlog_level: debug\n")
-            .expect("written");
+        std::fs::write(
+            &path,
+            "id: a\nmaster: [m1, 'm2:7']\ngrains: {role: web, dc: x}\nlog_level: debug\n",
+        )
+        .expect("written");
         std::fs::create_dir(dir.path().join("minion.d")).expect("made");
-        std::fs::write(dir.path().join("minion.d/10.yaml"), "id: b\ngrains: {dc: y}\n").expect("written");
+        std::fs::write(dir.path().join("minion.d/10.yaml"), "id: b\ngrains: {dc: y}\n")
+            .expect("written");
         let environment = [("SALTERN_MINION_LOG_LEVEL".to_owned(), "warn".to_owned())].into_iter();
         let keys = MinionKeys { id: Some("c".into()), ..MinionKeys::default() };
         let config = load(Flags { config: Some(path), keys }, environment, "h").expect("valid");
         assert_eq!(config.id.as_str(), "c");
         assert_eq!(config.log_level, "warn");
         assert_eq!(Value::Object(config.grains), json!({"role": "web", "dc": "y"}));
-        assert_eq!(config.masters.iter().map(ToString::to_string).collect::<Vec<_>>(), ["m1:4506", "m2:7"]);
+        assert_eq!(
+            config.masters.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            ["m1:4506", "m2:7"]
+        );
     }
 
     #[test]
@@ -287,13 +351,20 @@ mod tests {
     #[test]
     fn publish_port_is_one_port_or_one_for_each_address() {
         let fanout = |yaml: &str, environment: &[(&str, &str)], session: &str| {
-            let config = loaded(&format!("master: [gw, 'gw:14506']\n{yaml}"), environment).expect(yaml);
-            config.publish_port.fanout_address(&session.parse().expect("an address"), 4505).to_string()
+            let config =
+                loaded(&format!("master: [gw, 'gw:14506']\n{yaml}"), environment).expect(yaml);
+            config
+                .publish_port
+                .fanout_address(&session.parse().expect("an address"), 4505)
+                .to_string()
         };
         assert_eq!(fanout("", &[], "gw:14506"), "gw:4505");
         assert_eq!(fanout("publish_port: 5505", &[], "gw:14506"), "gw:5505");
         assert_eq!(fanout("", &[("SALTERN_MINION_PUBLISH_PORT", "5505")], "gw:4506"), "gw:5505");
-        assert_eq!(fanout("publish_port: {gw: 5505, 'gw:14506': 14505}", &[], "gw:4506"), "gw:5505");
+        assert_eq!(
+            fanout("publish_port: {gw: 5505, 'gw:14506': 14505}", &[], "gw:4506"),
+            "gw:5505"
+        );
         assert_eq!(fanout("publish_port:\n  gw:14506: 14505", &[], "gw:14506"), "gw:14505");
         assert_eq!(fanout("publish_port: {'gw:14506': 14505}", &[], "m2:4506"), "m2:4505");
 
@@ -314,44 +385,66 @@ mod tests {
         let text = loaded("master: a\nmaster_type: failover\npki_dir: /x\nretry_dns: 0\n", &[])
             .expect_err("Salt's")
             .to_string();
-        let expect = [":2: `master_type`", "fail over", ":3: `pki_dir`", "`data_dir`", ":4: `retry_dns`"];
-        assert!(text.lines().count() == 3 && expect.iter().all(|part| text.contains(part)), "{text}");
+        let expect =
+            [":2: `master_type`", "fail over", ":3: `pki_dir`", "`data_dir`", ":4: `retry_dns`"];
+        assert!(
+            text.lines().count() == 3 && expect.iter().all(|part| text.contains(part)),
+            "{text}"
+        );
     }
 
     #[test]
     fn values_stay_what_they_were() {
-        let yaml = "master: 'a, b,'\ngrains: {python: 3.10, rack: 007, commit: 8e12345, cores: 4}\nmine_functions: {test.echo: [1.10]}\n";
+        let yaml = "master: 'a, b,'\n\
+                    grains: {python: 3.10, rack: 007, commit: 8e12345, cores: 4}\n\
+                    mine_functions: {test.echo: [1.10]}\n";
         let config = loaded(yaml, &[("SALTERN_MINION_MASTER", "")]).expect("valid");
         assert_eq!(
             Value::Object(config.grains),
             json!({"python": "3.10", "rack": "007", "commit": "8e12345", "cores": 4})
         );
-        assert_eq!((&config.mine_functions[0].arguments[0], config.masters.len()), (&json!("1.10"), 2));
+        assert_eq!(
+            (&config.mine_functions[0].arguments[0], config.masters.len()),
+            (&json!("1.10"), 2)
+        );
     }
 
     #[test]
     fn mine_functions_take_salts_forms() {
-        let yaml = "mine_functions:\n  test.ping: []\n  network.ip_addrs:\n    interface: eth0\n  addr:\n    - mine_function: network.ip_addrs\n    - eth1\n    - cidr: 10.0.0.0/8\n";
+        let yaml = "mine_functions:\n  test.ping: []\n  network.ip_addrs:\n    interface: \
+                    eth0\n  addr:\n    - mine_function: network.ip_addrs\n    - eth1\n    - cidr: \
+                    10.0.0.0/8\n";
         let functions = loaded(yaml, &[]).expect("valid").mine_functions;
         assert_eq!(functions.len(), 3);
         assert_eq!((functions[0].name.as_str(), functions[0].arguments.len()), ("test.ping", 0));
         assert_eq!(functions[1].keywords.get("interface"), Some(&json!("eth0")));
-        assert_eq!((functions[2].name.as_str(), functions[2].function.as_str()), ("addr", "network.ip_addrs"));
+        assert_eq!(
+            (functions[2].name.as_str(), functions[2].function.as_str()),
+            ("addr", "network.ip_addrs")
+        );
         assert_eq!(functions[2].arguments, [json!("eth1")]);
         assert_eq!(functions[2].keywords.get("cidr"), Some(&json!("10.0.0.0/8")));
-        assert!(functions.iter().all(|function| function.readers.is_none()), "every minion may read them");
+        assert!(
+            functions.iter().all(|function| function.readers.is_none()),
+            "every minion may read them"
+        );
     }
 
     #[test]
     fn mine_functions_say_who_may_read_them() {
         let yaml = |kind: &str| {
             format!(
-                "mine_functions:\n  addr:\n    - mine_function: network.ip_addrs\n    - allow_tgt: 'G@role:web'\n    - allow_tgt_type: {kind}\n"
+                "mine_functions:\n  addr:\n    - mine_function: network.ip_addrs\n    - allow_tgt: \
+                 'G@role:web'\n    - allow_tgt_type: {kind}\n"
             )
         };
         let function = loaded(&yaml("compound"), &[]).expect("valid").mine_functions.remove(0);
         assert_eq!(function.readers.map(|readers| readers.to_string()), Some("G@role:web".into()));
-        assert!(function.keywords.is_empty(), "the function hears nothing of it: {:?}", function.keywords);
+        assert!(
+            function.keywords.is_empty(),
+            "the function hears nothing of it: {:?}",
+            function.keywords
+        );
         let text = loaded(&yaml("planet"), &[]).expect_err("no such kind").to_string();
         assert!(text.contains("addr: allow_tgt_type \"planet\" is none of glob"), "{text}");
     }

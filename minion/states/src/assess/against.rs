@@ -1,4 +1,5 @@
-//! Renders each SLS with both engines, from the same grains and pillar, and names the first difference.
+//! Renders each SLS with both engines, from the same grains and pillar, and names the first
+//! difference.
 //!
 //! **Invariants.** No value of a pillar file is shown.
 
@@ -41,9 +42,18 @@ pub(super) fn all(
     }
     findings.unseen.clear();
     for (function, place) in std::mem::take(&mut findings.foreign) {
-        let lacks = salt.request(&first.minion, &Request::Lacks { function: &function, state: true }, &files);
+        let lacks = salt.request(
+            &first.minion,
+            &Request::Lacks { function: &function, state: true },
+            &files,
+        );
         if let Ok(Value::String(reason)) | Err(reason) = lacks.map_err(|error| error.to_string()) {
-            findings.add(Unknown, FILES, &place, format!("the Salt of this machine lacks it too: {reason}"));
+            findings.add(
+                Unknown,
+                FILES,
+                &place,
+                format!("the Salt of this machine lacks it too: {reason}"),
+            );
         }
     }
     let pillar = Side { subject, name: PILLAR, tree: &subject.pillar };
@@ -58,37 +68,63 @@ pub(super) fn all(
 
 impl Side<'_> {
     /// Whether both engines give the same data.
-    fn compare(&self, salt: &mut Bridge, minion: &Minion, sls: &str, findings: &mut Findings) -> io::Result<bool> {
+    fn compare(
+        &self,
+        salt: &mut Bridge,
+        minion: &Minion,
+        sls: &str,
+        findings: &mut Findings,
+    ) -> io::Result<bool> {
         let Some((path, source)) = self.tree.sls(BASE, sls)? else { return Ok(false) };
         // The keys are on the masters.
-        if source.lines().next().is_some_and(|first| first.ends_with("gpg")) || source.contains("\nsops:\n") {
+        if source.lines().next().is_some_and(|first| first.ends_with("gpg"))
+            || source.contains("\nsops:\n")
+        {
             return Ok(false);
         }
         let renderer = Renderer::new(self.tree.clone(), self.subject.host.clone(), minion);
         let ours = renderer.document(BASE, sls, &path, &source, &data::Value::UNDEFINED);
         // Templates change the pillar, and both sides are to begin each SLS with the same one.
         salt.forget_minion();
-        let request = Request::Render { environment: BASE, sls, path: &path, source: &source, names: Value::Null };
+        let request = Request::Render {
+            environment: BASE,
+            sls,
+            path: &path,
+            source: &source,
+            names: Value::Null,
+        };
         let head = Place { file: path.clone(), line: 1 };
         let is_unseen = self.name == FILES && findings.unseen.contains(&path);
         let (kind, place, how) = match (salt.request(minion, &request, self), ours) {
             (Ok(theirs), Ok(ours)) => {
                 let theirs = if theirs.is_null() { Map::new().into() } else { theirs };
-                let Some((keys, how)) = difference(&theirs, &to_json(&ours.data)) else { return Ok(true) };
-                let place = ours.place(&keys.iter().take(2).map(String::as_str).collect::<Vec<_>>());
+                let Some((keys, how)) = difference(&theirs, &to_json(&ours.data)) else {
+                    return Ok(true);
+                };
+                let place =
+                    ours.place(&keys.iter().take(2).map(String::as_str).collect::<Vec<_>>());
                 (Mismatch, place, format!("at {}: {}", keys.join(":"), self.shown(&how)))
             }
             (Ok(theirs), Err(error)) if is_unseen && error.needs_bridge() => {
                 let document = Document::of(from_json(&theirs, true));
-                return without_includes(self.subject, &renderer, document, Some(&head), findings).map(|()| false);
+                return without_includes(self.subject, &renderer, document, Some(&head), findings)
+                    .map(|()| false);
             }
-            (Ok(_), Err(error)) if !error.needs_bridge() => {
-                (Mismatch, error.place, format!("only Salt renders it: {}", self.shown(&error.message)))
-            }
-            (Err(cause), Ok(_)) => (Unknown, head, format!("only Saltern renders it: {}", self.shown(&cause.to_string()))),
-            (Err(cause), Err(error)) if error.needs_bridge() => {
-                (Unknown, head, format!("Salt does not render it either: {}", self.shown(&cause.to_string())))
-            }
+            (Ok(_), Err(error)) if !error.needs_bridge() => (
+                Mismatch,
+                error.place,
+                format!("only Salt renders it: {}", self.shown(&error.message)),
+            ),
+            (Err(cause), Ok(_)) => (
+                Unknown,
+                head,
+                format!("only Saltern renders it: {}", self.shown(&cause.to_string())),
+            ),
+            (Err(cause), Err(error)) if error.needs_bridge() => (
+                Unknown,
+                head,
+                format!("Salt does not render it either: {}", self.shown(&cause.to_string())),
+            ),
             (_, Err(_)) => return Ok(false),
         };
         if !findings.names(self.name, &place, &how) {
@@ -122,7 +158,8 @@ impl Peer for Side<'_> {
     }
 }
 
-/// The keys that lead to the first difference, and both sides of it. The order of keys counts: it is the order of states.
+/// The keys that lead to the first difference, and both sides of it. The order of keys counts: it
+/// is the order of states.
 fn difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)> {
     let below = |key: String, (keys, how): (Vec<String>, String)| ([vec![key], keys].concat(), how);
     match (salt, ours) {
@@ -141,7 +178,9 @@ fn difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)> {
         _ => {
             let [a, b] = [salt, ours].map(Value::to_string);
             let common = a.chars().zip(b.chars()).take_while(|(a, b)| a == b).count();
-            let [a, b] = [a, b].map(|text| text.chars().skip(common.saturating_sub(30)).take(90).collect::<String>());
+            let [a, b] = [a, b].map(|text| {
+                text.chars().skip(common.saturating_sub(30)).take(90).collect::<String>()
+            });
             Some((Vec::new(), format!("Salt has {a}, Saltern {b}")))
         }
     }

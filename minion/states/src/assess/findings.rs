@@ -22,7 +22,13 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    pub(super) fn add(&mut self, kind: FindingKind, tree: &str, place: &Place, message: impl Into<String>) {
+    pub(super) fn add(
+        &mut self,
+        kind: FindingKind,
+        tree: &str,
+        place: &Place,
+        message: impl Into<String>,
+    ) {
         let file = format!("{tree}{}", place.file);
         let message = message.into();
         self.all.insert(Finding { kind, file, line: place.line, message });
@@ -48,7 +54,12 @@ impl Findings {
     /// Takes back that the bridge would mend `what`, and tells whether a rendering came to it.
     pub(super) fn withdraw(&mut self, tree: &str, place: &Place, what: &str) -> bool {
         let file = format!("{tree}{}", place.file);
-        self.all.remove(&Finding { kind: FindingKind::Bridge, file, line: place.line, message: what.into() })
+        self.all.remove(&Finding {
+            kind: FindingKind::Bridge,
+            file,
+            line: place.line,
+            message: what.into(),
+        })
     }
 
     /// Returns whether a finding at this place already mentions `what`.
@@ -73,7 +84,8 @@ impl Findings {
             self.add(FindingKind::Unknown, FILES, &Place { file, line: 1 }, message);
         }
         // An SLS that refuses a highstate is tried alone too.
-        let refused: Vec<_> = self.all.iter().filter(|found| found.kind == FindingKind::Refused).cloned().collect();
+        let refused: Vec<_> =
+            self.all.iter().filter(|found| found.kind == FindingKind::Refused).cloned().collect();
         for found in refused {
             self.all.remove(&Finding { kind: FindingKind::Unknown, ..found });
         }
@@ -81,17 +93,32 @@ impl Findings {
         let places = |count| if count == 1 { "1 place".into() } else { format!("{count} places") };
         let wrong = count(FindingKind::Refused) + count(FindingKind::Mismatch);
         let unknown = count(FindingKind::Unknown);
-        let verdict = match (wrong, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
-            (1.., ..) => format!("Do not switch yet: {} would not run as under Salt.", places(wrong)),
-            (0, 1.., ..) => format!("Run shadow mode before you switch: {} could not be judged here.", places(unknown)),
-            (0, 0, bridged @ 1.., _) => format!("Switch, with salt_bridge: true for {}.", places(bridged)),
-            (0, 0, 0, 1..) => "Switch: all that these minions come to is built in. Others may need the bridge.".into(),
-            (0, 0, 0, 0) => "Switch: everything is built in.".into(),
+        let verdict =
+            match (wrong, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
+                (1.., ..) => {
+                    format!("Do not switch yet: {} would not run as under Salt.", places(wrong))
+                }
+                (0, 1.., ..) => format!(
+                    "Run shadow mode before you switch: {} could not be judged here.",
+                    places(unknown)
+                ),
+                (0, 0, bridged @ 1.., _) => {
+                    format!("Switch, with salt_bridge: true for {}.", places(bridged))
+                }
+                (0, 0, 0, 1..) => "Switch: all that these minions come to is built in. \
+                                   Others may need the bridge."
+                    .into(),
+                (0, 0, 0, 0) => "Switch: everything is built in.".into(),
+            };
+        let written = |places: BTreeSet<(String, usize)>| {
+            places.iter().map(|(file, line)| format!("{file}:{line}")).collect()
         };
-        let written =
-            |places: BTreeSet<(String, usize)>| places.iter().map(|(file, line)| format!("{file}:{line}")).collect();
         Assessment {
-            native: self.native.into_iter().map(|(function, places)| (function, written(places))).collect(),
+            native: self
+                .native
+                .into_iter()
+                .map(|(function, places)| (function, written(places)))
+                .collect(),
             findings: self.all.into_iter().collect(),
             ready: wrong + unknown == 0,
             verdict,

@@ -7,11 +7,11 @@
 //!   against Salt      each of those SLS once more, by stock Salt
 //! ```
 //!
-//! **Invariants.** No state runs. States are judged by the code that refuses a real run. What could not be judged is reported as
-//! unknown and counts against a switch.
+//! **Invariants.** No state runs. States are judged by the code that refuses a real run. What could
+//! not be judged is reported as unknown and counts against a switch.
 //!
-//! **Caveats.** Functions that only read answer for this machine, not for the minion. A name that a template puts together is
-//! found only where a rendering comes to it.
+//! **Caveats.** Functions that only read answer for this machine, not for the minion. A name that a
+//! template puts together is found only where a rendering comes to it.
 
 mod against;
 mod findings;
@@ -36,7 +36,8 @@ use std::sync::Arc;
 pub struct Subject<'a> {
     /// The state tree, in the environment `base`.
     pub files: Arc<dyn Tree>,
-    /// The section of the top file that is meant, if one was named. Both trees are there under that name too.
+    /// The section of the top file that is meant, if one was named. Both trees are there under that
+    /// name too.
     pub environment: Option<&'a str>,
     /// The pillar tree.
     pub pillar: Arc<dyn Tree>,
@@ -54,14 +55,21 @@ pub struct Subject<'a> {
     pub judge: &'a dyn Fn(&State) -> Vec<Error>,
 }
 
-/// Assesses a tree. With `salt`, which gives a bridge for each tree, every SLS is rendered by stock Salt too.
+/// Assesses a tree. With `salt`, which gives a bridge for each tree, every SLS is rendered by stock
+/// Salt too.
 pub fn assess(subject: &Subject<'_>, salt: Option<&dyn Fn() -> Bridge>) -> io::Result<Assessment> {
     let mut findings = Findings::default();
     let rendered = render::all(subject, &mut findings)?;
     read::all(subject, &mut findings)?;
-    let same_as_salt = salt.map(|bridge| against::all(subject, &rendered, bridge, &mut findings)).transpose()?;
+    let same_as_salt =
+        salt.map(|bridge| against::all(subject, &rendered, bridge, &mut findings)).transpose()?;
     let sls = render::sls_names(&subject.files)?.len();
-    Ok(Assessment { minions: subject.minions.iter().map(id).collect(), sls, same_as_salt, ..findings.conclude() })
+    Ok(Assessment {
+        minions: subject.minions.iter().map(id).collect(),
+        sls,
+        same_as_salt,
+        ..findings.conclude()
+    })
 }
 
 fn id(minion: &Minion) -> String {

@@ -15,7 +15,8 @@ pub struct Offline {
     pub host: Arc<dyn Host>,
     /// Whether a function may run.
     pub may_run: fn(&str) -> bool,
-    /// Whether it stands for a master, which has few functions. Encrypted values pass, and are not decrypted.
+    /// Whether it stands for a master, which has few functions. Encrypted values pass, and are not
+    /// decrypted.
     pub for_pillar: bool,
 }
 
@@ -24,7 +25,9 @@ impl Host for Offline {
         if !self.for_pillar {
             return self.host.has(function);
         }
-        Renderer::has(function) || MINE_FUNCTIONS.contains(&function) || HOST_FUNCTIONS.contains(&function)
+        Renderer::has(function)
+            || MINE_FUNCTIONS.contains(&function)
+            || HOST_FUNCTIONS.contains(&function)
     }
 
     fn call(&self, call: Invocation) -> Result<Value, Error> {

@@ -25,7 +25,11 @@ const UNLOADED: [&str; 10] = [
 pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<()> {
     for minion in subject.minions {
         // A top file that does not render has been reported.
-        let exposed = pillar::exposed(&Renderer::new(subject.pillar.clone(), subject.pillar_host.clone(), minion));
+        let exposed = pillar::exposed(&Renderer::new(
+            subject.pillar.clone(),
+            subject.pillar_host.clone(),
+            minion,
+        ));
         for exposure in exposed.unwrap_or_default() {
             findings.add(
                 Exposed,
@@ -36,7 +40,11 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
         }
     }
     for (name, tree) in [(FILES, &subject.files), (PILLAR, &subject.pillar)] {
-        for file in tree.list(BASE)?.into_iter().filter(|path| !path.ends_with('/') && !path.starts_with('.')) {
+        for file in tree
+            .list(BASE)?
+            .into_iter()
+            .filter(|path| !path.ends_with('/') && !path.starts_with('.'))
+        {
             if file.starts_with('_') && file.ends_with(".py") {
                 python(name, &Place { file, line: 1 }, findings);
             } else if !file.ends_with(".md") && !file.ends_with(".rst") {
@@ -45,7 +53,9 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
             }
         }
     }
-    for (function, place) in subject.own.functions.iter().filter(|(function, _)| subject.host.has(function)) {
+    for (function, place) in
+        subject.own.functions.iter().filter(|(function, _)| subject.host.has(function))
+    {
         findings.add(
             Differs,
             FILES,
@@ -59,11 +69,18 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
 fn python(tree: &str, place: &Place, findings: &mut Findings) {
     match place.file.split('/').next().unwrap_or_default() {
         "_grains" => findings.add(Bridge, tree, place, "grains in Python"),
-        "_pillar" | "_tops" => {
-            findings.add(Bridge, tree, place, "a module for masters: copy it into their extension_modules")
+        "_pillar" | "_tops" => findings.add(
+            Bridge,
+            tree,
+            place,
+            "a module for masters: copy it into their extension_modules",
+        ),
+        dir if OwnPython::DIRS.contains(&dir) => {
+            findings.add(Bridge, tree, place, "a module in Python")
         }
-        dir if OwnPython::DIRS.contains(&dir) => findings.add(Bridge, tree, place, "a module in Python"),
-        dir if UNLOADED.contains(&dir) => findings.add(Refused, tree, place, format!("{dir} are not loaded")),
+        dir if UNLOADED.contains(&dir) => {
+            findings.add(Refused, tree, place, format!("{dir} are not loaded"))
+        }
         _ => {}
     }
 }
@@ -73,7 +90,9 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
     let mut foreign = Vec::new();
     let host = if tree == PILLAR { &subject.pillar_host } else { &subject.host };
     for tag in scan::tags(source) {
-        for used in tag.uses().filter(|used| tree == PILLAR && pillar::HOST_FUNCTIONS.contains(&used.name)) {
+        for used in
+            tag.uses().filter(|used| tree == PILLAR && pillar::HOST_FUNCTIONS.contains(&used.name))
+        {
             let how = format!("masters run {} only with `pillar_host_access: true`", used.name);
             findings.add(Differs, tree, &at(used.line), how);
         }
@@ -91,7 +110,11 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
         }
     }
     if file.ends_with(".sls") {
-        let pipe = source.lines().next().and_then(|line| line.strip_prefix("#!")).filter(|pipe| !is_built_in(pipe));
+        let pipe = source
+            .lines()
+            .next()
+            .and_then(|line| line.strip_prefix("#!"))
+            .filter(|pipe| !is_built_in(pipe));
         foreign.extend(pipe.map(|pipe| (at(1), format!("the renderer '{pipe}'"))));
         let states = if tree == FILES && file != "top.sls" && pipe.is_none() {
             scan::state_functions(source)
@@ -99,7 +122,9 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
             Vec::new()
         };
         let states = states.iter().filter(|used| !(subject.has_state)(used.name));
-        foreign.extend(states.map(|used| (at(used.line), format!("the state function '{}'", used.name))));
+        foreign.extend(
+            states.map(|used| (at(used.line), format!("the state function '{}'", used.name))),
+        );
     }
     for (place, what) in foreign {
         if !findings.names(tree, &place, &what) {
@@ -109,7 +134,10 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
 }
 
 fn is_built_in(pipe: &str) -> bool {
-    pipe.starts_with('/') || pipe.split(['|', '_']).all(|step| ["jinja", "yaml", "json", "gpg"].contains(&step.trim()))
+    pipe.starts_with('/')
+        || pipe
+            .split(['|', '_'])
+            .all(|step| ["jinja", "yaml", "json", "gpg"].contains(&step.trim()))
 }
 
 /// Whether a tag does more with a grain than print it. Masters set `id` and `labels` themselves.
@@ -119,6 +147,7 @@ fn decides_by_grain(tag: &Tag<'_>) -> bool {
         .split(|c: char| !c.is_alphanumeric() && c != '_')
         .filter(|word| !matches!(*word, "" | "get"))
         .collect();
-    let invented = |at: usize| words[at] == "grains" && !matches!(words.get(at + 1), Some(&("id" | "labels")));
+    let invented =
+        |at: usize| words[at] == "grains" && !matches!(words.get(at + 1), Some(&("id" | "labels")));
     !tag.word().starts_with("grains") && (0..words.len()).any(invented)
 }

@@ -28,21 +28,30 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
     for minion in subject.minions {
         all.push(highstate(subject, minion, findings)?);
     }
-    if all.iter().all(|rendered| rendered.sls.is_empty()) && subject.files.read(BASE, TOP)?.is_some() {
+    if all.iter().all(|rendered| rendered.sls.is_empty())
+        && subject.files.read(BASE, TOP)?.is_some()
+    {
         let message = "no highstate was compiled: name minions that get states with --grains";
         findings.add(Unknown, FILES, &Place { file: TOP.into(), line: 1 }, message);
     }
     let mut others = sls_names(&subject.files)?;
     // Formulas keep the pillars and top files of their own tests among their states.
-    others.retain(|sls| !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top"));
+    others.retain(|sls| {
+        !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top")
+    });
     others.retain(|sls| !all.iter().any(|rendered| rendered.sls.contains(sls)));
     let Some(first) = all.first_mut() else { return Ok(all) };
     for sls in others {
         let renderer = Renderer::new(subject.files.clone(), subject.host.clone(), &first.minion);
-        // Alone it may lack the pillar and the requisites that it gets where it is used, so it is not put into order.
-        match High::gather(&renderer, &[Wanted { environment: BASE.into(), sls: sls.clone(), ..Wanted::default() }]) {
+        // Alone it may lack the pillar and the requisites that it gets where it is used, so it is
+        // not put into order.
+        match High::gather(
+            &renderer,
+            &[Wanted { environment: BASE.into(), sls: sls.clone(), ..Wanted::default() }],
+        ) {
             Ok(high) => {
-                let mut own = high.states().filter(|state| state.sls == sls && !state.function.is_empty());
+                let mut own =
+                    high.states().filter(|state| state.sls == sls && !state.function.is_empty());
                 own.try_for_each(|state| judge(subject, &renderer, &state, findings))?;
             }
             Err(errors) => {
@@ -55,8 +64,14 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
     Ok(all)
 }
 
-/// Judges the states of one SLS, whatever is wrong with those that it includes. Its own errors have been reported.
-fn alone(subject: &Subject<'_>, renderer: &Renderer, sls: &str, findings: &mut Findings) -> io::Result<()> {
+/// Judges the states of one SLS, whatever is wrong with those that it includes. Its own errors have
+/// been reported.
+fn alone(
+    subject: &Subject<'_>,
+    renderer: &Renderer,
+    sls: &str,
+    findings: &mut Findings,
+) -> io::Result<()> {
     match renderer.sls(BASE, sls, &Value::UNDEFINED) {
         Ok(Some(document)) => without_includes(subject, renderer, document, None, findings)?,
         Err(error) if error.needs_bridge() => {
@@ -76,7 +91,8 @@ pub(super) fn without_includes(
     findings: &mut Findings,
 ) -> io::Result<()> {
     let placed = |own: &Place| place.unwrap_or(own).clone();
-    document.data = map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
+    document.data =
+        map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
     match High::of(renderer, BASE, &document) {
         Ok(high) => {
             for mut state in high.states().filter(|state| !state.function.is_empty()) {
@@ -96,15 +112,27 @@ pub(super) fn without_includes(
 /// The SLS of a tree that a name leads to, without the top file.
 pub(super) fn sls_names(tree: &Arc<dyn Tree>) -> io::Result<BTreeSet<String>> {
     let paths = tree.list(BASE)?;
-    let stems = paths.iter().filter_map(|path| path.strip_suffix("/init.sls").or(path.strip_suffix(".sls")));
-    Ok(stems.filter(|stem| *stem != "top" && !stem.contains('.')).map(|stem| stem.replace('/', ".")).collect())
+    let stems = paths
+        .iter()
+        .filter_map(|path| path.strip_suffix("/init.sls").or(path.strip_suffix(".sls")));
+    Ok(stems
+        .filter(|stem| *stem != "top" && !stem.contains('.'))
+        .map(|stem| stem.replace('/', "."))
+        .collect())
 }
 
-fn highstate(subject: &Subject<'_>, minion: &Minion, findings: &mut Findings) -> io::Result<Rendered> {
+fn highstate(
+    subject: &Subject<'_>,
+    minion: &Minion,
+    findings: &mut Findings,
+) -> io::Result<Rendered> {
     let mut rendered = Rendered { minion: minion.clone(), sls: BTreeSet::new() };
     // What fails without the tree's own grains, or without its pillar, may work with them.
     let mut gravity: FindingKind = if subject.own.grains().is_some() { Unknown } else { Refused };
-    match pillar::render(&Renderer::new(subject.pillar.clone(), subject.pillar_host.clone(), minion), None) {
+    match pillar::render(
+        &Renderer::new(subject.pillar.clone(), subject.pillar_host.clone(), minion),
+        None,
+    ) {
         Ok(pillar) => rendered.minion.pillar = pillar,
         Err(error) => findings.error(std::mem::replace(&mut gravity, Unknown), PILLAR, &error),
     }
@@ -130,18 +158,29 @@ fn highstate(subject: &Subject<'_>, minion: &Minion, findings: &mut Findings) ->
 }
 
 /// What the top file gives to a minion in the one environment that is here.
-fn wanted(subject: &Subject<'_>, renderer: &Renderer, findings: &mut Findings) -> Result<Vec<Wanted>, Error> {
+fn wanted(
+    subject: &Subject<'_>,
+    renderer: &Renderer,
+    findings: &mut Findings,
+) -> Result<Vec<Wanted>, Error> {
     let all = top::select(renderer, TOP, subject.environment)?;
     let (here, elsewhere): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|one| one.environment == subject.environment.unwrap_or(BASE));
     for Wanted { environment, place, .. } in elsewhere {
-        let message = format!("the environment '{environment}': assess the directories of each one with --saltenv");
+        let message = format!(
+            "the environment '{environment}': assess the directories of each one with --saltenv"
+        );
         findings.add(Unknown, FILES, &place, message);
     }
     Ok(here)
 }
 
-fn judge(subject: &Subject<'_>, renderer: &Renderer, state: &State, findings: &mut Findings) -> io::Result<()> {
+fn judge(
+    subject: &Subject<'_>,
+    renderer: &Renderer,
+    state: &State,
+    findings: &mut Findings,
+) -> io::Result<()> {
     let errors = (subject.judge)(state);
     let function = state.full_function();
     errors.iter().for_each(|error| findings.error(Refused, FILES, error));
@@ -149,7 +188,11 @@ fn judge(subject: &Subject<'_>, renderer: &Renderer, state: &State, findings: &m
         findings.add(Differs, FILES, &state.place, *how);
     }
     if errors.is_empty() {
-        findings.native.entry(function).or_default().insert((state.place.file.clone(), state.place.line));
+        findings
+            .native
+            .entry(function)
+            .or_default()
+            .insert((state.place.file.clone(), state.place.line));
         for template in FileTemplate::of(&*subject.files, state)? {
             // It may depend on what earlier states do.
             template.render(renderer).err().inspect(|error| findings.error(Unknown, FILES, error));

@@ -50,16 +50,20 @@ impl<'a> Tag<'a> {
     /// The execution functions that it names, and the filters that are not built in.
     pub(super) fn uses(&self) -> impl Iterator<Item = Use<'a>> + use<'a> {
         let Self { line, text } = *self;
-        let alone = text.match_indices("salt").filter(move |(at, _)| !text[..*at].ends_with(is_of_name));
-        let functions = alone.filter_map(move |(at, word)| Some((at, function_at(&text[at + word.len()..])?)));
-        let filters = text.match_indices('|').map(move |(at, _)| (at, name_at(text[at + 1..].trim_start())));
+        let alone =
+            text.match_indices("salt").filter(move |(at, _)| !text[..*at].ends_with(is_of_name));
+        let functions =
+            alone.filter_map(move |(at, word)| Some((at, function_at(&text[at + word.len()..])?)));
+        let filters =
+            text.match_indices('|').map(move |(at, _)| (at, name_at(text[at + 1..].trim_start())));
         let all = functions.chain(filters.filter(|(_, name)| FOREIGN_FILTERS.contains(name)));
         all.map(move |(at, name)| Use { line: line + text[..at].matches('\n').count(), name })
     }
 
     /// If it loads another template: the last part of the path, as far as it is written out.
     pub(super) fn import(&self) -> Option<&'a str> {
-        let loads = matches!(self.word(), "from" | "include" | "extends") || self.word().starts_with("import");
+        let loads = matches!(self.word(), "from" | "include" | "extends")
+            || self.word().starts_with("import");
         self.text.rsplit(['"', '\'']).nth(1).filter(|_| loads)
     }
 }
@@ -67,14 +71,21 @@ impl<'a> Tag<'a> {
 impl Use<'_> {
     /// As the engine's errors name it.
     pub(super) fn what(&self) -> String {
-        format!("the {} '{}'", if self.name.contains('.') { "execution function" } else { "filter" }, self.name)
+        format!(
+            "the {} '{}'",
+            if self.name.contains('.') { "execution function" } else { "filter" },
+            self.name
+        )
     }
 }
 
 /// The lines of an SLS that look like `module.function:` right below an ID.
 pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
-    let says_nothing = |text: &str| text.is_empty() || ["#", "{%", "{#"].iter().any(|start| text.starts_with(start));
-    let mut lines = source.lines().zip(1..).filter(|(text, _)| !says_nothing(text.trim())).peekable();
+    let says_nothing = |text: &str| {
+        text.is_empty() || ["#", "{%", "{#"].iter().any(|start| text.starts_with(start))
+    };
+    let mut lines =
+        source.lines().zip(1..).filter(|(text, _)| !says_nothing(text.trim())).peekable();
     let mut found = Vec::new();
     let mut below_id = false;
     let mut level = None;
@@ -85,10 +96,13 @@ pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
             (below_id, level) = (text.ends_with(':') && text != "extend:", None);
         } else if below_id && *level.get_or_insert(indentation) == indentation {
             let name = name_at(text);
-            let has_arguments =
-                lines.peek().is_some_and(|(next, _)| next.trim().starts_with('-') && next.contains(':'));
+            let has_arguments = lines
+                .peek()
+                .is_some_and(|(next, _)| next.trim().starts_with('-') && next.contains(':'));
             let rest = &text[name.len()..];
-            if is_function(name) && (rest.is_empty() || rest == ": []" || (rest == ":" && has_arguments)) {
+            if is_function(name)
+                && (rest.is_empty() || rest == ": []" || (rest == ":" && has_arguments))
+            {
                 found.push(Use { line, name });
             }
         }
@@ -99,14 +113,17 @@ pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
 /// `x.y` of `['x.y']` or `.x.y(`.
 fn function_at(text: &str) -> Option<&str> {
     let name = match text.strip_prefix('[') {
-        Some(rest) => rest.split_once(']')?.0.trim().strip_prefix(['"', '\''])?.strip_suffix(['"', '\''])?,
+        Some(rest) => {
+            rest.split_once(']')?.0.trim().strip_prefix(['"', '\''])?.strip_suffix(['"', '\''])?
+        }
         None => text.strip_prefix('.')?.split_once('(')?.0,
     };
     is_function(name).then_some(name)
 }
 
 fn is_function(name: &str) -> bool {
-    name.chars().all(is_of_name) && name.split('.').map(|part| part.starts_with(char::is_alphabetic)).eq([true, true])
+    name.chars().all(is_of_name)
+        && name.split('.').map(|part| part.starts_with(char::is_alphabetic)).eq([true, true])
 }
 
 fn name_at(text: &str) -> &str {

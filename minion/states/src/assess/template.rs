@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-/// State functions that use every one of their sources, and render them with Jinja unless told otherwise.
+/// State functions that use every one of their sources, and render them with Jinja unless told
+/// otherwise.
 const JOINING: [&str; 3] = ["file.append", "file.prepend", "file.blockreplace"];
 
 /// A template of the tree that a state names as its source.
@@ -20,7 +21,8 @@ pub struct FileTemplate<'a> {
 }
 
 impl<'a> FileTemplate<'a> {
-    /// Those of the first of the state's sources that the tree has; of all of them, if the state joins its sources.
+    /// Those of the first of the state's sources that the tree has; of all of them, if the state
+    /// joins its sources.
     pub fn of(tree: &dyn Tree, state: &'a State) -> io::Result<Vec<Self>> {
         let argument = |name: &str| state.chunk.get(name).and_then(Value::as_str);
         let joins = JOINING.contains(&state.full_function().as_str());
@@ -40,7 +42,12 @@ impl<'a> FileTemplate<'a> {
             }
             for path in paths {
                 let source = read(tree, environment, &path)?;
-                found.extend(source.map(|source| Self { state, environment: environment.into(), path, source }));
+                found.extend(source.map(|source| Self {
+                    state,
+                    environment: environment.into(),
+                    path,
+                    source,
+                }));
             }
             if !joins && !found.is_empty() {
                 break;
@@ -49,7 +56,8 @@ impl<'a> FileTemplate<'a> {
         Ok(found)
     }
 
-    /// What it and its imports name in any branch that is not built in. `seen` holds the files that need no second look.
+    /// What it and its imports name in any branch that is not built in. `seen` holds the files that
+    /// need no second look.
     pub fn suspects(
         &self,
         tree: &dyn Tree,
@@ -61,12 +69,14 @@ impl<'a> FileTemplate<'a> {
         while let Some((file, source)) = open.pop() {
             for tag in scan::tags(&source) {
                 let foreign = tag.uses().filter(|used| !is_built_in(used.name));
-                errors.extend(
-                    foreign.map(|used| Place { file: file.clone(), line: used.line }.needs_bridge(used.what())),
-                );
+                errors.extend(foreign.map(|used| {
+                    Place { file: file.clone(), line: used.line }.needs_bridge(used.what())
+                }));
                 for path in tag.import().into_iter().flat_map(|written| meanings(&file, written)) {
                     if seen.insert(format!("{}:{path}", self.environment)) {
-                        open.extend(read(tree, &self.environment, &path)?.map(|source| (path, source)));
+                        open.extend(
+                            read(tree, &self.environment, &path)?.map(|source| (path, source)),
+                        );
                     }
                 }
             }
@@ -77,23 +87,32 @@ impl<'a> FileTemplate<'a> {
     /// Renders it with the variables that its state gives.
     pub fn render(&self, renderer: &Renderer) -> Result<String, Error> {
         let chunk = &self.state.chunk;
-        let unset = ["user", "group", "mode", "attrs"].map(|name| (name.to_owned(), Value::from(())));
-        let given = ["defaults", "context"].into_iter().filter_map(|name| chunk.get(name)).flat_map(pairs);
-        let names =
-            unset.into_iter().chain(chunk.clone()).chain([("source".into(), format!("salt://{}", self.path).into())]);
+        let unset =
+            ["user", "group", "mode", "attrs"].map(|name| (name.to_owned(), Value::from(())));
+        let given =
+            ["defaults", "context"].into_iter().filter_map(|name| chunk.get(name)).flat_map(pairs);
+        let names = unset
+            .into_iter()
+            .chain(chunk.clone())
+            .chain([("source".into(), format!("salt://{}", self.path).into())]);
         let names = map_of(names.chain(given.map(|(name, value)| (text(&name), value))));
         renderer.file(&self.environment, &self.path, &self.source, &deep_copy(&names))
     }
 }
 
-/// The files that an import in `file` may mean: `tplroot ~ '/map.jinja'` is in one of the directories above.
+/// The files that an import in `file` may mean: `tplroot ~ '/map.jinja'` is in one of the
+/// directories above.
 fn meanings(file: &str, written: &str) -> Vec<String> {
     let written = written.trim_start_matches("salt://");
     let rest = written.trim_start_matches(['.', '/']);
     if rest == written {
         return vec![written.into()];
     }
-    Path::new(file).ancestors().skip(1).map(|dir| dir.join(rest).to_string_lossy().into_owned()).collect()
+    Path::new(file)
+        .ancestors()
+        .skip(1)
+        .map(|dir| dir.join(rest).to_string_lossy().into_owned())
+        .collect()
 }
 
 /// A file of the tree, if it is text.

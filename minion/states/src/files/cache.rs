@@ -1,7 +1,8 @@
 //! Objects on the minion's disk, one file each, named by id.
 //!
-//! **Invariants.** Nothing is synced and nothing is trusted: a call hashes each object before its first use, and fetches a damaged
-//! one again. Calls share a lock on the directory, and only a call that is alone removes objects, so none vanishes under a run.
+//! **Invariants.** Nothing is synced and nothing is trusted: a call hashes each object before its
+//! first use, and fetches a damaged one again. Calls share a lock on the directory, and only a call
+//! that is alone removes objects, so none vanishes under a run.
 //!
 //! **Caveat.** The bound holds between calls. A run that needs more gets more.
 
@@ -81,13 +82,16 @@ impl Cache {
             }
             file.set_len(0)?;
             if left == 0 {
-                return Err(io::Error::other(format!("the master sent other bytes than those of object {id}")));
+                return Err(io::Error::other(format!(
+                    "the master sent other bytes than those of object {id}"
+                )));
             }
         }
         Ok(())
     }
 
-    /// A file that stands until the next trim: the call that added objects may be killed, or not be alone at its end.
+    /// A file that stands until the next trim: the call that added objects may be killed, or not be
+    /// alone at its end.
     fn grown_marker(&self) -> PathBuf {
         self.dir.with_extension("grown")
     }
@@ -98,7 +102,11 @@ impl Cache {
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let found = entry.metadata()?;
-            objects.push(((found.mtime(), found.mtime_nsec()), found.len().max(BLOCK_BYTES), entry.path()));
+            objects.push((
+                (found.mtime(), found.mtime_nsec()),
+                found.len().max(BLOCK_BYTES),
+                entry.path(),
+            ));
         }
         objects.sort_unstable();
         let mut room = self.bytes_max;

@@ -1,13 +1,15 @@
-//! The masters' state tree as one call sees it: one revision of each environment, fetched as far as it is read.
+//! The masters' state tree as one call sees it: one revision of each environment, fetched as far as
+//! it is read.
 //!
 //! ```text
 //!   path ── revision: commit ─▶ directory ─▶ … ─▶ id ── cache has it? ──▶ a file of this host
 //!                                                        └─ no: transfer, from the master of the moment
 //! ```
 //!
-//! **Invariants.** The revisions never change during a call (P11). Each object is checked against the id that its parent names, up
-//! to the commit in the signed job. What is cached costs no message. A file is absent only if its directory says so: a master that
-//! does not answer is an error (P16).
+//! **Invariants.** The revisions never change during a call (P11). Each object is checked against
+//! the id that its parent names, up to the commit in the signed job. What is cached costs no
+//! message. A file is absent only if its directory says so: a master that does not answer is an
+//! error (P16).
 
 mod cache;
 mod revision;
@@ -39,7 +41,12 @@ pub struct Remote {
 
 impl Remote {
     /// Reads `revisions`, or else those that are current when the first file is needed.
-    pub fn new(masters: Arc<dyn Masters>, revisions: Option<Revisions>, data_dir: &Path, cache_bytes_max: u64) -> Self {
+    pub fn new(
+        masters: Arc<dyn Masters>,
+        revisions: Option<Revisions>,
+        data_dir: &Path,
+        cache_bytes_max: u64,
+    ) -> Self {
         Self {
             masters,
             revisions: revisions.map(Ok).map(OnceLock::from).unwrap_or_default(),
@@ -50,11 +57,13 @@ impl Remote {
 
     /// The revisions of this call.
     pub fn revisions(&self) -> io::Result<&Revisions> {
-        let current = || match transfer::file_answer(transfer::send(&*self.masters, FileCall::Revisions))? {
-            FileAnswer::Revisions(revisions) => Ok(revisions),
-            FileAnswer::Parts(_) | FileAnswer::Received { .. } => Err(transfer::unfitting()),
-        };
-        let revisions = self.revisions.get_or_init(|| current().map_err(|error: io::Error| error.to_string()));
+        let current =
+            || match transfer::file_answer(transfer::send(&*self.masters, FileCall::Revisions))? {
+                FileAnswer::Revisions(revisions) => Ok(revisions),
+                FileAnswer::Parts(_) | FileAnswer::Received { .. } => Err(transfer::unfitting()),
+            };
+        let revisions =
+            self.revisions.get_or_init(|| current().map_err(|error: io::Error| error.to_string()));
         revisions.as_ref().map_err(|cause| io::Error::other(cause.clone()))
     }
 
@@ -62,7 +71,8 @@ impl Remote {
     pub fn revision(&self, environment: &str) -> io::Result<Option<Arc<Revision>>> {
         let found = self.revisions()?.files.iter().find(|(name, _)| name.as_str() == environment);
         Ok(found.map(|(_, commit)| {
-            let open = || Arc::new(Revision::new(*commit, self.masters.clone(), self.cache.clone()));
+            let open =
+                || Arc::new(Revision::new(*commit, self.masters.clone(), self.cache.clone()));
             self.opened.lock().entry(environment.into()).or_insert_with(open).clone()
         }))
     }
@@ -101,4 +111,3 @@ impl saltern_sls::Tree for Remote {
         Ok(entries.map(|entry| if entry.is_dir { entry.path + "/" } else { entry.path }).collect())
     }
 }
-

@@ -1,4 +1,5 @@
-//! One revision of one environment: paths are looked up directory by directory, and each directory is read once.
+//! One revision of one environment: paths are looked up directory by directory, and each directory
+//! is read once.
 
 use super::cache::Cache;
 use super::transfer::{Transfer, Wanted};
@@ -8,7 +9,9 @@ use parking_lot::Mutex;
 use saltern_modules::TreeEntry;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::fetch::ObjectName;
-use saltern_wire::files::{Commit, Entry, EntryKind, FormatError, Modes, ObjectId, ObjectKind, Root, Tree, split_path};
+use saltern_wire::files::{
+    Commit, Entry, EntryKind, FormatError, Modes, ObjectId, ObjectKind, Root, Tree, split_path,
+};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -24,7 +27,8 @@ pub struct Revision {
     root: OnceLock<Root>,
     modes: OnceLock<Modes>,
     dirs: Mutex<BTreeMap<ObjectId, Arc<Tree>>>,
-    /// Why a transfer failed. Later ones fail at once: each would wait for the masters as long again.
+    /// Why a transfer failed. Later ones fail at once: each would wait for the masters as long
+    /// again.
     pub(super) failure: OnceLock<String>,
 }
 
@@ -47,7 +51,9 @@ impl Revision {
 
     /// Where the content of a file lies on this host.
     pub fn file(&self, path: &str) -> io::Result<Option<PathBuf>> {
-        let Some(entry) = self.entry(path)?.filter(|entry| entry.kind.is_file()) else { return Ok(None) };
+        let Some(entry) = self.entry(path)?.filter(|entry| entry.kind.is_file()) else {
+            return Ok(None);
+        };
         self.fetch(vec![wanted(path, entry)])?;
         Ok(Some(self.cache.path(entry.id)))
     }
@@ -58,7 +64,11 @@ impl Revision {
     }
 
     /// The same for those of at most `bytes_max`. Larger ones are neither fetched nor hashed.
-    pub fn fetch_small_files<'a>(&self, paths: impl IntoIterator<Item = &'a String>, bytes_max: u64) -> io::Result<()> {
+    pub fn fetch_small_files<'a>(
+        &self,
+        paths: impl IntoIterator<Item = &'a String>,
+        bytes_max: u64,
+    ) -> io::Result<()> {
         let small = self.transfer().at_most(self.files_at(paths)?, bytes_max);
         self.fetch(small.map_err(|error| io::Error::other(self.note_failure(&error).clone()))?)
     }
@@ -66,18 +76,29 @@ impl Revision {
     fn files_at<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> io::Result<Vec<Wanted>> {
         let mut files = Vec::new();
         for path in paths {
-            files.extend(self.entry(path)?.filter(|entry| entry.kind.is_file()).map(|entry| wanted(path, entry)));
+            files.extend(
+                self.entry(path)?
+                    .filter(|entry| entry.kind.is_file())
+                    .map(|entry| wanted(path, entry)),
+            );
         }
         Ok(files)
     }
 
     /// Everything below a directory, sorted. The directories of one depth are fetched together.
     pub fn entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
-        let Some(top) = self.entry(dir)?.filter(|entry| entry.kind == EntryKind::Directory) else { return Ok(None) };
+        let Some(top) = self.entry(dir)?.filter(|entry| entry.kind == EntryKind::Directory) else {
+            return Ok(None);
+        };
         let mut entries = Vec::new();
         let mut level = vec![(String::new(), top)];
         while !level.is_empty() {
-            self.fetch(level.iter().map(|(prefix, entry)| wanted(&format!("{dir}/{prefix}"), *entry)).collect())?;
+            self.fetch(
+                level
+                    .iter()
+                    .map(|(prefix, entry)| wanted(&format!("{dir}/{prefix}"), *entry))
+                    .collect(),
+            )?;
             for (prefix, parent) in std::mem::take(&mut level) {
                 for (name, entry) in &self.dir(&format!("{dir}/{prefix}"), parent.id)?.entries {
                     let path = format!("{prefix}{name}");
@@ -93,7 +114,9 @@ impl Revision {
 
     /// The permission bits that a file had where it was pushed.
     pub fn mode(&self, path: &str) -> io::Result<Option<u32>> {
-        let (Some(entry), Ok(names)) = (self.entry(path)?, split_path(path)) else { return Ok(None) };
+        let (Some(entry), Ok(names)) = (self.entry(path)?, split_path(path)) else {
+            return Ok(None);
+        };
         Ok(Some(self.modes()?.of(&names.join("/"), entry.kind)))
     }
 
@@ -111,7 +134,8 @@ impl Revision {
         if let Some(root) = self.root.get() {
             return Ok(*root);
         }
-        let commit = self.parse(ObjectName::Commit, ObjectKind::Commit, self.commit, Commit::parse)?;
+        let commit =
+            self.parse(ObjectName::Commit, ObjectKind::Commit, self.commit, Commit::parse)?;
         let root = self.parse(ObjectName::Root, ObjectKind::Tree, commit.tree, Root::parse)?;
         Ok(*self.root.get_or_init(|| root))
     }
@@ -120,7 +144,12 @@ impl Revision {
         if let Some(dir) = self.dirs.lock().get(&id) {
             return Ok(dir.clone());
         }
-        let dir = Arc::new(self.parse(ObjectName::Path(path.into()), ObjectKind::Tree, id, Tree::parse)?);
+        let dir = Arc::new(self.parse(
+            ObjectName::Path(path.into()),
+            ObjectKind::Tree,
+            id,
+            Tree::parse,
+        )?);
         self.dirs.lock().insert(id, dir.clone());
         Ok(dir)
     }
@@ -138,7 +167,9 @@ impl Revision {
 
     fn fetch(&self, wanted: Vec<Wanted>) -> io::Result<()> {
         let cause = match self.failure.get() {
-            Some(_) if wanted.iter().all(|object| self.cache.has(object.kind, object.id)) => return Ok(()),
+            Some(_) if wanted.iter().all(|object| self.cache.has(object.kind, object.id)) => {
+                return Ok(());
+            }
             Some(cause) => cause,
             None => {
                 let Err(error) = self.transfer().fetch(wanted) else { return Ok(()) };
@@ -159,7 +190,9 @@ impl Revision {
     }
 
     fn note_failure(&self, error: &io::Error) -> &String {
-        self.failure.get_or_init(|| format!("files of revision {} cannot be fetched: {error}", self.commit.short()))
+        self.failure.get_or_init(|| {
+            format!("files of revision {} cannot be fetched: {error}", self.commit.short())
+        })
     }
 }
 

@@ -1,6 +1,8 @@
-//! Moves objects between a master and this host: many small ones in a message, a large one in pipelined parts.
+//! Moves objects between a master and this host: many small ones in a message, a large one in
+//! pipelined parts.
 //!
-//! **Invariant.** A master sends only what was asked for, and no more is asked for at a time than the [`Window`] allows.
+//! **Invariant.** A master sends only what was asked for, and no more is asked for at a time than
+//! the [`Window`] allows.
 
 use super::cache::{Cache, id_of};
 use super::window::Window;
@@ -34,7 +36,8 @@ pub(super) struct Transfer<'a> {
     pub masters: &'a dyn Masters,
     pub cache: &'a Cache,
     pub revision: ObjectId,
-    /// Shared by the transfers of one revision, so that each file starts with what the last one has learned of the link.
+    /// Shared by the transfers of one revision, so that each file starts with what the last one has
+    /// learned of the link.
     pub window: &'a Mutex<Window>,
     pub clock: SystemClock,
 }
@@ -58,14 +61,17 @@ impl Transfer<'_> {
             let asked = &lacking[..lacking.len().min(OBJECTS_PER_READ_MAX)];
             let request = self.read(asked, 0, self.window().single_request_bytes());
             for (object, first) in asked.iter().zip(self.receive(request)?) {
-                self.cache.add(object.kind, object.id, |file, held| self.complete(object, &first, file, held))?;
+                self.cache.add(object.kind, object.id, |file, held| {
+                    self.complete(object, &first, file, held)
+                })?;
                 lacking = &lacking[1..];
             }
         }
         Ok(())
     }
 
-    /// Those of `wanted` that have at most `bytes_max`. The master is asked for the sizes of those that are not cached.
+    /// Those of `wanted` that have at most `bytes_max`. The master is asked for the sizes of those
+    /// that are not cached.
     pub(super) fn at_most(&self, wanted: Vec<Wanted>, bytes_max: u64) -> io::Result<Vec<Wanted>> {
         let mut small = Vec::new();
         let mut unknown = Vec::new();
@@ -76,15 +82,24 @@ impl Transfer<'_> {
             }
         }
         while !unknown.is_empty() {
-            let sizes = self.receive(self.read(&unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)], 0, 0))?;
+            let sizes =
+                self.receive(self.read(&unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)], 0, 0))?;
             let answered = unknown.drain(..sizes.len().min(unknown.len())).zip(sizes);
-            small.extend(answered.filter(|(_, part)| part.size <= bytes_max).map(|(object, _)| object));
+            small.extend(
+                answered.filter(|(_, part)| part.size <= bytes_max).map(|(object, _)| object),
+            );
         }
         Ok(small)
     }
 
     /// Appends the rest of an object to the `held` bytes of `file`.
-    fn complete(&self, object: &Wanted, first: &Part, mut file: &File, mut held: u64) -> io::Result<()> {
+    fn complete(
+        &self,
+        object: &Wanted,
+        first: &Part,
+        mut file: &File,
+        mut held: u64,
+    ) -> io::Result<()> {
         if held == 0 {
             file.write_all(&first.body)?;
             held = first.body.len() as u64;
@@ -109,12 +124,17 @@ impl Transfer<'_> {
             // Append the oldest part.
             let Some(request) = requests.pop_front() else { return Ok(()) };
             let length = request.length;
-            let part = self.receive(request)?.pop().filter(|part| !part.body.is_empty()).ok_or_else(unfitting)?;
+            let part = self
+                .receive(request)?
+                .pop()
+                .filter(|part| !part.body.is_empty())
+                .ok_or_else(unfitting)?;
             file.write_all(&part.body)?;
             held += part.body.len() as u64;
             requested_bytes -= length;
 
-            // A master may send less than was asked for. The other requests then begin at the wrong offsets.
+            // A master may send less than was asked for. The other requests then begin at the wrong
+            // offsets.
             if part.body.len() != length {
                 requests.clear();
                 requested_bytes = 0;
@@ -126,7 +146,11 @@ impl Transfer<'_> {
     fn read(&self, objects: &[Wanted], offset: u64, length: usize) -> Request<'_> {
         let objects = objects.iter().map(|object| object.name.clone()).collect();
         let read = Read { revision: self.revision, objects, offset, length };
-        Request { sent: self.clock.monotonic(), pending: send(self.masters, FileCall::Read(read)), length }
+        Request {
+            sent: self.clock.monotonic(),
+            pending: send(self.masters, FileCall::Read(read)),
+            length,
+        }
     }
 
     /// Waits for the answer to `request`, and adapts the window to how long it took.
@@ -153,8 +177,11 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
     while setbacks < SETBACKS_MAX {
         let mut body = vec![0; cast::saturating::<usize>(size - offset).min(FETCH_PART_BYTES_MAX)];
         file.read_exact_at(&mut body, offset)?;
-        let call = FileCall::Push(Push { path: path.into(), id, offset, part: Part { size, body } });
-        let FileAnswer::Received { master, bytes } = file_answer(send(masters, call))? else { return Err(unfitting()) };
+        let call =
+            FileCall::Push(Push { path: path.into(), id, offset, part: Part { size, body } });
+        let FileAnswer::Received { master, bytes } = file_answer(send(masters, call))? else {
+            return Err(unfitting());
+        };
         if bytes >= size {
             return Ok(master);
         }
@@ -169,12 +196,20 @@ pub(super) fn send(masters: &dyn Masters, call: FileCall) -> Pending<'_> {
 }
 
 pub(super) fn file_answer(pending: Pending<'_>) -> io::Result<FileAnswer> {
-    if let Answer::Files(answer) = pending().map_err(io::Error::other)? { Ok(answer) } else { Err(unfitting()) }
+    if let Answer::Files(answer) = pending().map_err(io::Error::other)? {
+        Ok(answer)
+    } else {
+        Err(unfitting())
+    }
 }
 
 fn parts(pending: Pending<'_>) -> io::Result<Vec<Part>> {
     let FileAnswer::Parts(parts) = file_answer(pending)? else { return Err(unfitting()) };
-    if parts.is_empty() || parts.iter().any(|part| part.size > FILE_BYTES_MAX) { Err(unfitting()) } else { Ok(parts) }
+    if parts.is_empty() || parts.iter().any(|part| part.size > FILE_BYTES_MAX) {
+        Err(unfitting())
+    } else {
+        Ok(parts)
+    }
 }
 
 pub(super) fn unfitting() -> io::Error {

@@ -1,16 +1,19 @@
 //! How many bytes of files a transfer keeps requested at a time. Pure.
 //!
-//! A window that is too small leaves a long link idle. TCP delivers in order, so one lost packet holds back all that follows
-//! it for one or more round trips, and no new request goes out meanwhile. The window must cover those stalls as well as the
-//! round trip. A window that is too large makes everything else on a slow link wait behind the file.
+//! A window that is too small leaves a long link idle. TCP delivers in order, so one lost packet
+//! holds back all that follows it for one or more round trips, and no new request goes out
+//! meanwhile. The window must cover those stalls as well as the round trip. A window that is too
+//! large makes everything else on a slow link wait behind the file.
 //!
-//! One rule serves both cases: keep as many bytes requested as the link delivers in [`TARGET_LATENCY`].
+//! One rule serves both cases: keep as many bytes requested as the link delivers in
+//! [`TARGET_LATENCY`].
 
 use crate::masters::READS_MAX;
 use saltern_wire::limits::FETCH_PART_BYTES_MAX;
 use std::time::Duration;
 
-/// The time from a request to its answer that the window aims for: several round trips of a satellite link.
+/// The time from a request to its answer that the window aims for: several round trips of a
+/// satellite link.
 const TARGET_LATENCY: Duration = Duration::from_secs(5);
 
 /// The smallest part, in bytes: one second at 128 kbit/s.
@@ -58,7 +61,8 @@ impl Window {
 
     /// Adapts to an answer of `bytes` that arrived `latency` after its request.
     ///
-    /// Once a whole window has been answered with this latency, the window has been scaled by `TARGET_LATENCY / latency`.
+    /// Once a whole window has been answered with this latency, the window has been scaled by
+    /// `TARGET_LATENCY / latency`.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_precision_loss,
@@ -77,8 +81,13 @@ mod tests {
     use super::*;
     use std::collections::VecDeque;
 
-    /// Downloads for a minute over a loss-free link. Returns the bytes per second, and the latency of the last answer.
-    fn download(window: &mut Window, bytes_per_second: usize, round_trip: Duration) -> (usize, Duration) {
+    /// Downloads for a minute over a loss-free link. Returns the bytes per second, and the latency
+    /// of the last answer.
+    fn download(
+        window: &mut Window,
+        bytes_per_second: usize,
+        round_trip: Duration,
+    ) -> (usize, Duration) {
         let mut in_flight = VecDeque::new();
         let mut now = Duration::ZERO;
         let mut link_free = Duration::ZERO;
@@ -88,12 +97,14 @@ mod tests {
         while now < Duration::from_secs(60) {
             while window.has_room(in_flight.iter().map(|(bytes, _, _)| bytes).sum()) {
                 let bytes = window.part_bytes();
-                let transmission = Duration::from_micros((bytes * 1_000_000 / bytes_per_second) as u64);
+                let transmission =
+                    Duration::from_micros((bytes * 1_000_000 / bytes_per_second) as u64);
                 link_free = link_free.max(now + round_trip) + transmission;
                 in_flight.push_back((bytes, now, link_free));
             }
 
-            let (bytes, requested, answered) = in_flight.pop_front().expect("an empty window has room");
+            let (bytes, requested, answered) =
+                in_flight.pop_front().expect("an empty window has room");
             now = answered;
             latency = answered - requested;
             received += bytes;

@@ -6,8 +6,9 @@
 //!   a thread of a swarm ──── Direct ─────────────────┘
 //! ```
 //!
-//! **Invariants.** The agent repeats a call at the next master, and a [`Socket`] at the next agent, so a function notices neither
-//! a failover nor a restart. Only a call that might act twice fails instead. No answer is an error, never an empty answer.
+//! **Invariants.** The agent repeats a call at the next master, and a [`Socket`] at the next agent,
+//! so a function notices neither a failover nor a restart. Only a call that might act twice fails
+//! instead. No answer is an error, never an empty answer.
 
 mod socket;
 
@@ -27,7 +28,8 @@ use tokio::runtime::Handle;
 /// How long one call waits for a master, or for the agent: several failovers.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Reads of files that an agent has on their way at one time. The master holds only a few of their answers in memory.
+/// Reads of files that an agent has on their way at one time. The master holds only a few of their
+/// answers in memory.
 pub const READS_MAX: usize = 16;
 
 const UNFITTING: &str = "the agent's answer does not fit the request";
@@ -119,6 +121,11 @@ pub struct Direct {
 impl Masters for Direct {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let task = self.runtime.spawn((self.relay)(request));
-        Box::new(|| futures::executor::block_on(task).ok().flatten().ok_or_else(|| "the minion is stopping".into()))
+        Box::new(|| {
+            futures::executor::block_on(task)
+                .ok()
+                .flatten()
+                .ok_or_else(|| "the minion is stopping".into())
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! The agent's unix socket in the data directory: one call a connection, each direction ended by closing it.
+//! The agent's unix socket in the data directory: one call a connection, each direction ended by
+//! closing it.
 //!
 //! **It refuses** other users than the agent's own and root: the pillar passes here.
 
@@ -68,13 +69,15 @@ impl Masters for Socket {
                 match sent.and_then(read) {
                     Ok(response) => return Ok(response),
                     Err(_) if may_have_run && !is_repeatable => {
-                        return Err("the minion stopped before it answered, so the function may or may not have run: \
+                        return Err("the minion stopped before it answered, \
+                                    so the function may or may not have run: \
                                     call it again if that is safe"
                             .into());
                     }
                     Err(error) if waited >= self.patience || !self.data_dir.is_dir() => {
                         return Err(format!(
-                            "the minion of {} does not answer ({error}): start saltern-minion and call as its user, or pass --local",
+                            "the minion of {} does not answer ({error}): \
+                             start saltern-minion and call as its user, or pass --local",
                             self.data_dir.display()
                         ));
                     }
@@ -99,13 +102,16 @@ fn with_address<T>(data_dir: &Path, open: impl FnOnce(String) -> io::Result<T>) 
     open(format!("/proc/self/fd/{}/{FILE}", dir.as_raw_fd()))
 }
 
-/// Relays the calls that come to the socket of `data_dir`, until the future is dropped. The caller holds the directory's lock.
+/// Relays the calls that come to the socket of `data_dir`, until the future is dropped. The caller
+/// holds the directory's lock.
 pub async fn serve(data_dir: &Path, relay: Relay) {
     let listener = loop {
         let _ = fs::remove_file(data_dir.join(FILE));
         match with_address(data_dir, UnixListener::bind) {
             Ok(listener) => break listener,
-            Err(error) => tracing::error!(%error, "jobs get no files and no pillar until {FILE} can be made"),
+            Err(error) => {
+                tracing::error!(%error, "jobs get no files and no pillar until {FILE} can be made")
+            }
         }
         tokio::time::sleep(LISTEN_AGAIN).await;
     };

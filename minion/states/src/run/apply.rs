@@ -29,7 +29,8 @@ impl Engine {
         test: bool,
         observer: &mut Observer<'_>,
     ) -> (Returned, Run) {
-        let [failhard, aggregates] = ["failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
+        let [failhard, aggregates] =
+            ["failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
         let total = low.states().count();
         let clock = &self.host.context.clock;
         let began = clock.monotonic();
@@ -37,7 +38,9 @@ impl Engine {
         let mut run = Run::new(low, Options { test, failhard });
         let mut announced = String::new();
         let mut aggregate = Aggregate::default();
-        while let Some(call) = run.next(clock.monotonic().saturating_sub(began)).filter(|_| !self.host.is_stopped()) {
+        while let Some(call) =
+            run.next(clock.monotonic().saturating_sub(began)).filter(|_| !self.host.is_stopped())
+        {
             self.note_for_salt(run.finished());
             let number = run.finished().len() + 1;
             let progress = run.current().map(|state| {
@@ -57,8 +60,9 @@ impl Engine {
             if !test && !failhard && !observer.is_guarded() {
                 aggregate.install(&self.host, &run, aggregates);
             }
-            let mut outcome =
-                self.perform(call, observer).unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
+            let mut outcome = self
+                .perform(call, observer)
+                .unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
             if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
                 aggregate.credit(state, report);
             }
@@ -66,11 +70,14 @@ impl Engine {
         }
         let entries = run.finished().iter().enumerate();
         let mut results: Map = entries
-            .map(|(number, finished)| (finished.state.tag(), entry(number, finished, &began_at, test)))
+            .map(|(number, finished)| {
+                (finished.state.tag(), entry(number, finished, &began_at, test))
+            })
             .collect();
         for Finished { state, .. } in run.finished() {
             if self.sources.settings.salt.bridge {
-                results[&state.tag()]["__engine__"] = if self.is_bridged(state) { "salt" } else { "saltern" }.into();
+                results[&state.tag()]["__engine__"] =
+                    if self.is_bridged(state) { "salt" } else { "saltern" }.into();
             }
             if let Some(revision) = self.revision_of(state) {
                 results[&state.tag()]["__revision__"] = revision.into();
@@ -99,7 +106,9 @@ impl Engine {
             Call::Sleep { interval, splay } => {
                 // A state that is tried again may be waiting for a mine value.
                 self.sources.mined.take();
-                let extra = Duration::from_secs(self.sources.templates.random() % splay.as_secs().saturating_add(1));
+                let extra = Duration::from_secs(
+                    self.sources.templates.random() % splay.as_secs().saturating_add(1),
+                );
                 self.host.sleep(interval.saturating_add(extra))?.into()
             }
         }))
@@ -107,8 +116,11 @@ impl Engine {
 
     pub(super) fn call_state(&self, call: StateCall) -> Result<StateResult, FunctionError> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
-        let report =
-            if self.is_bridged(&call.state) { self.call_state_in_salt(call) } else { self.call_built_in(call) }?;
+        let report = if self.is_bridged(&call.state) {
+            self.call_state_in_salt(call)
+        } else {
+            self.call_built_in(call)
+        }?;
         if reloads {
             self.sources.forget_pillar();
         }
@@ -119,12 +131,16 @@ impl Engine {
         &self,
         StateCall { state, arguments, test, changed, required }: StateCall,
     ) -> Result<StateResult, FunctionError> {
-        // A listener's own function is `mod_watch`; its chunk has the one that it was declared with.
+        // A listener's own function is `mod_watch`; its chunk has the one that it was declared
+        // with.
         let name = format!("{}.{}", state.module, text(&state.chunk["fun"]));
-        let cannot_react = || FunctionError::Failed(format!("{name} cannot react to watch or listen; use onchanges"));
+        let cannot_react = || {
+            FunctionError::Failed(format!("{name} cannot react to watch or listen; use onchanges"))
+        };
         let function = find_state(&name).ok_or_else(cannot_react)?;
         let [runas, umask] = ["runas", "umask"].map(|key| {
-            let value = arguments.get(key).filter(|value| !value.is_null() && !function.takes(key))?;
+            let value =
+                arguments.get(key).filter(|value| !value.is_null() && !function.takes(key))?;
             Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         });
         let mut arguments = arguments_for(function, arguments);
@@ -140,15 +156,27 @@ impl Engine {
     }
 }
 
-/// What some functions have to know of other states: `file.accumulated` whom it feeds, `clean` which files to keep.
-fn relations(state: &State, changed: &[Arc<State>], required: &[Arc<State>]) -> [(String, Value); 3] {
+/// What some functions have to know of other states: `file.accumulated` whom it feeds, `clean`
+/// which files to keep.
+fn relations(
+    state: &State,
+    changed: &[Arc<State>],
+    required: &[Arc<State>],
+) -> [(String, Value); 3] {
     let dependents = [state.list("require_in"), state.list("watch_in")].concat();
-    let dependents = dependents.into_iter().map(|item| text(&pairs(&item).pop().map_or(item, |(_, target)| target)));
-    let kept = required.iter().filter(|other| other.module == "file" && state.flag("clean") == Some(true));
-    let chunk =
-        |other: &Arc<State>| other.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect::<Map>();
+    let dependents = dependents
+        .into_iter()
+        .map(|item| text(&pairs(&item).pop().map_or(item, |(_, target)| target)));
+    let kept =
+        required.iter().filter(|other| other.module == "file" && state.flag("clean") == Some(true));
+    let chunk = |other: &Arc<State>| {
+        other.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect::<Map>()
+    };
     [
-        ("__reqs__".into(), changed.iter().map(|other| format!("{}: {}", other.module, other.id)).collect()),
+        (
+            "__reqs__".into(),
+            changed.iter().map(|other| format!("{}: {}", other.module, other.id)).collect(),
+        ),
         ("__dependents__".into(), dependents.collect()),
         ("__required__".into(), kept.map(chunk).collect()),
     ]
@@ -174,7 +202,10 @@ fn entry(number: usize, finished: &Finished, began_at: &Zoned, test: bool) -> Va
         ("name", hidden, json!(MASK)),
         ("comment", hidden, json!(MASK)),
     ];
-    optional.into_iter().filter(|(_, applies, _)| *applies).for_each(|(key, _, value)| entry[key] = value);
+    optional
+        .into_iter()
+        .filter(|(_, applies, _)| *applies)
+        .for_each(|(key, _, value)| entry[key] = value);
     if hidden {
         mask(&mut entry["changes"]);
     }

@@ -1,4 +1,5 @@
-//! Joins [`crate::assess`](mod@crate::assess) to this program's functions, and to the check that a real run begins with.
+//! Joins [`crate::assess`](mod@crate::assess) to this program's functions, and to the check that a
+//! real run begins with.
 
 use super::engine::{Engine, Site, failed};
 use super::roots::Roots;
@@ -15,19 +16,23 @@ use saltern_wire::{Map, Value};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Stands for the agent that the minions will have, so that its functions count as built in. Its mine is empty.
+/// Stands for the agent that the minions will have, so that its functions count as built in. Its
+/// mine is empty.
 struct Unreachable;
 
 impl Masters for Unreachable {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         Box::new(|| match request {
-            Request::Agent(call) if call.function == "mine.get" => Ok(Response::Agent(Ok(Map::new().into()))),
+            Request::Agent(call) if call.function == "mine.get" => {
+                Ok(Response::Agent(Ok(Map::new().into())))
+            }
             Request::Agent(_) | Request::Master(_) => Err("no master is asked".into()),
         })
     }
 }
 
-/// Assesses the local trees for these minions, given as grains by id. Templates run commands only `against_salt`.
+/// Assesses the local trees for these minions, given as grains by id. Templates run commands only
+/// `against_salt`.
 pub fn assess(
     context: Context,
     mut settings: StateSettings,
@@ -36,7 +41,11 @@ pub fn assess(
     against_salt: bool,
 ) -> Result<Assessment, FunctionError> {
     settings.salt.bridge = false;
-    let engine = Engine::at(context, settings, Site { masters: Some(Arc::new(Unreachable)), ..Site::local(data_dir) });
+    let engine = Engine::at(
+        context,
+        settings,
+        Site { masters: Some(Arc::new(Unreachable)), ..Site::local(data_dir) },
+    );
     let sources = &engine.sources;
     let minion = |(id, grains): (&String, &Value)| {
         let mut options = sources.options.borrow().clone();
@@ -50,7 +59,8 @@ pub fn assess(
     } else {
         |function| catalog::has(function, Flag::StrictlyReadOnly)
     };
-    let host = |for_pillar| Arc::new(Offline { host: sources.templates.clone(), may_run, for_pillar });
+    let host =
+        |for_pillar| Arc::new(Offline { host: sources.templates.clone(), may_run, for_pillar });
     let own = sources.own_python()?;
     let subject = Subject {
         files: sources.files(),
@@ -63,6 +73,8 @@ pub fn assess(
         has_state: |name| find_state(name).is_some(),
         judge: &|state| engine.objections(&own, state).into_errors(),
     };
-    let bridge = || Bridge::new(sources.settings.salt.process.clone(), engine.host.context.clock.clone());
-    crate::assess::assess(&subject, against_salt.then_some(&bridge as &dyn Fn() -> Bridge)).map_err(failed)
+    let bridge =
+        || Bridge::new(sources.settings.salt.process.clone(), engine.host.context.clock.clone());
+    crate::assess::assess(&subject, against_salt.then_some(&bridge as &dyn Fn() -> Bridge))
+        .map_err(failed)
 }

@@ -1,7 +1,8 @@
 //! The commands of `onlyif`, `unless` and `check_cmd`.
 //!
-//! Starting a shell costs more than all the rest of a state, so the commonest forms are answered without one. That is done only
-//! where the answer is certain: plain words, absolute paths, no other user, directory or environment.
+//! Starting a shell costs more than all the rest of a state, so the commonest forms are answered
+//! without one. That is done only where the answer is certain: plain words, absolute paths, no
+//! other user, directory or environment.
 
 use saltern_modules::{self as modules, FunctionError, Host, HostMut, Invocation};
 use saltern_wire::Map;
@@ -30,7 +31,11 @@ pub(super) fn succeeds(
     }
     match modules::call(
         host,
-        &Invocation { function: "cmd.retcode".into(), arguments: vec![line.into()], keywords: options },
+        &Invocation {
+            function: "cmd.retcode".into(),
+            arguments: vec![line.into()],
+            keywords: options,
+        },
     ) {
         Ok(returned) => Ok(Some(returned.value == 0)),
         Err(FunctionError::Failed(cause)) => {
@@ -42,7 +47,9 @@ pub(super) fn succeeds(
 }
 
 fn without_shell(host: &Host, line: &str) -> Option<bool> {
-    let plain = |text: &str, signs: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
+    let plain = |text: &str, signs: &str| {
+        text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
+    };
     let line = line.trim();
     let line = line
         .strip_prefix("[ ")
@@ -53,10 +60,16 @@ fn without_shell(host: &Host, line: &str) -> Option<bool> {
         ["test", question, path] => test(host, question, path),
         ["test", "!", question, path] => test(host, question, path).map(|holds| !holds),
         // A name that is no program may still be one of the shell's own.
-        ["which", name] | ["command", "-v", name] if !name.contains('/') => host.which(name).map(|_| true),
-        ["grep", "-q", wanted, path] if wanted.starts_with(char::is_alphanumeric) && plain(wanted, " /_-=:,@") => {
+        ["which", name] | ["command", "-v", name] if !name.contains('/') => {
+            host.which(name).map(|_| true)
+        }
+        ["grep", "-q", wanted, path]
+            if wanted.starts_with(char::is_alphanumeric) && plain(wanted, " /_-=:,@") =>
+        {
             let found = host.metadata(path).ok()?.filter(|_| path.starts_with('/'));
-            found.filter(|found| found.is_file() && (1..=SEARCHED_BYTES_MAX).contains(&found.len()))?;
+            found.filter(|found| {
+                found.is_file() && (1..=SEARCHED_BYTES_MAX).contains(&found.len())
+            })?;
             Some(host.read_text(path).ok()??.contains(wanted))
         }
         _ => None,

@@ -1,4 +1,5 @@
-//! What the state engine and the functions ask of each other: templates call functions, and functions render templates.
+//! What the state engine and the functions ask of each other: templates call functions, and
+//! functions render templates.
 
 use super::bridge::Bridged;
 use super::plan::RecordingTree;
@@ -11,7 +12,9 @@ use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
-use saltern_modules::{self as modules, Context, FunctionError, HostMut, Invocation, Outcomes, Template, TreeEntry};
+use saltern_modules::{
+    self as modules, Context, FunctionError, HostMut, Invocation, Outcomes, Template, TreeEntry,
+};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_sls::compile::State;
 use saltern_sls::data::{self, from_json, is_binary, pairs, to_json};
@@ -27,7 +30,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 thread_local! {
-    /// The host of this thread's engine. minijinja wants all that templates hold to be `Send`, which a host is not.
+    /// The host of this thread's engine. minijinja wants all that templates hold to be `Send`,
+    /// which a host is not.
     pub(super) static HOST: RefCell<Weak<HostMut>> = RefCell::default();
     /// Its sources.
     pub(super) static SOURCES: RefCell<Weak<Sources>> = RefCell::default();
@@ -81,7 +85,8 @@ pub(super) struct Sources {
     pub secrets: Arc<KnownSecrets>,
     /// Made when it is first needed, with the pillar.
     pub renderer: RefCell<Option<Renderer>>,
-    /// Data that the current state function got as JSON and may hand back: JSON has lost keys that are numbers.
+    /// Data that the current state function got as JSON and may hand back: JSON has lost keys that
+    /// are numbers.
     originals: RefCell<Vec<data::Value>>,
 }
 
@@ -107,12 +112,15 @@ impl Engine {
     /// An engine for `site`.
     pub fn at(context: Context, settings: StateSettings, site: Site) -> Self {
         let Site { data_dir, root, masters, revisions } = site;
-        let root = settings.options.get("state_root").and_then(Value::as_str).map_or(root, PathBuf::from);
+        let root =
+            settings.options.get("state_root").and_then(Value::as_str).map_or(root, PathBuf::from);
         let remote = masters.clone().filter(|_| !settings.local);
-        let remote =
-            remote.map(|masters| Arc::new(Remote::new(masters, revisions, &data_dir, settings.cache_bytes_max)));
+        let remote = remote.map(|masters| {
+            Arc::new(Remote::new(masters, revisions, &data_dir, settings.cache_bytes_max))
+        });
         let by_environment = |roots: &[(String, Vec<PathBuf>)]| -> Value {
-            let paths = |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
+            let paths =
+                |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
             roots.iter().map(|(name, dirs)| (name.clone(), paths(dirs))).collect()
         };
         let defaults = json!({
@@ -135,7 +143,9 @@ impl Engine {
                 masterless: masters.is_none() && !settings.options.contains_key("master"),
                 masters,
             }),
-            options: RefCell::new(options.map(|(key, value)| (key.clone(), value.clone())).collect()),
+            options: RefCell::new(
+                options.map(|(key, value)| (key.clone(), value.clone())).collect(),
+            ),
             given_pillar: RefCell::default(),
             received: RefCell::default(),
             secrets,
@@ -143,7 +153,8 @@ impl Engine {
             originals: RefCell::default(),
             settings,
         });
-        let tree = Rc::new(RecordingTree::new(sources.clone(), sources.remote.is_some(), &data_dir));
+        let tree =
+            Rc::new(RecordingTree::new(sources.clone(), sources.remote.is_some(), &data_dir));
         let host = Rc::new(HostMut::new(context, root, tree.clone()));
         HOST.set(Rc::downgrade(&host));
         SOURCES.set(Rc::downgrade(&sources));
@@ -168,13 +179,22 @@ impl Sources {
 
     /// Notes the state whose function runs next.
     pub(super) fn begin(&self, state: &State) {
-        let variables = ["context", "defaults"].into_iter().filter_map(|name| state.chunk.get(name)).flat_map(pairs);
-        self.originals.replace(variables.map(|(_, value)| value).chain(state.chunk.get("dataset").cloned()).collect());
+        let variables = ["context", "defaults"]
+            .into_iter()
+            .filter_map(|name| state.chunk.get(name))
+            .flat_map(pairs);
+        self.originals.replace(
+            variables.map(|(_, value)| value).chain(state.chunk.get("dataset").cloned()).collect(),
+        );
     }
 
     fn original(&self, json: &Value) -> data::Value {
         let originals = self.originals.borrow();
-        originals.iter().find(|original| to_json(original) == *json).cloned().unwrap_or_else(|| from_json(json, true))
+        originals
+            .iter()
+            .find(|original| to_json(original) == *json)
+            .cloned()
+            .unwrap_or_else(|| from_json(json, true))
     }
 
     pub(super) fn files(&self) -> Arc<dyn saltern_sls::Tree> {
@@ -186,7 +206,10 @@ impl Sources {
 
     /// Why the mine has left a question of this run unanswered.
     pub(super) fn mine_failure(&self) -> Option<String> {
-        self.mined.borrow().iter().find_map(|(_, answer)| Some(format!("mine.get: {}", answer.as_ref().err()?)))
+        self.mined
+            .borrow()
+            .iter()
+            .find_map(|(_, answer)| Some(format!("mine.get: {}", answer.as_ref().err()?)))
     }
 
     /// Has the agent run one of its functions; `None` if it is none, or there is no agent.
@@ -215,16 +238,25 @@ impl Sources {
             return Ok(renderer.clone());
         }
         let files = self.files();
-        let [grains, pillar, options] =
-            [&*self.templates.context.grains, &*self.given_pillar.borrow(), &*self.options.borrow()]
-                .map(|map| from_json(&map.clone().into(), false));
+        let [grains, pillar, options] = [
+            &*self.templates.context.grains,
+            &*self.given_pillar.borrow(),
+            &*self.options.borrow(),
+        ]
+        .map(|map| from_json(&map.clone().into(), false));
         let minion = Minion { grains, pillar, options };
         if self.remote.is_some() {
-            let renderer = Renderer::new(files, self.templates.clone(), &self.with_received(minion)?);
+            let renderer =
+                Renderer::new(files, self.templates.clone(), &self.with_received(minion)?);
             return Ok(self.renderer.borrow_mut().insert(renderer).clone());
         }
-        let of_pillar = Renderer::new(Arc::new(Roots::of_pillar(&self.settings)), self.templates.clone(), &minion);
-        // A function that a pillar template calls may ask for the pillar, and must not begin to render it again.
+        let of_pillar = Renderer::new(
+            Arc::new(Roots::of_pillar(&self.settings)),
+            self.templates.clone(),
+            &minion,
+        );
+        // A function that a pillar template calls may ask for the pillar, and must not begin to
+        // render it again.
         self.renderer.replace(Some(of_pillar.clone()));
         let pillar = pillar::render(&of_pillar, self.option("pillarenv").as_str());
         self.renderer.take();
@@ -242,14 +274,21 @@ impl Sources {
     }
 
     fn built_in(&self, call: &Invocation) -> Outcomes {
-        if let ("slsutil.serialize", [Value::String(serializer), json]) = (call.function.as_str(), &call.arguments[..])
+        if let ("slsutil.serialize", [Value::String(serializer), json]) =
+            (call.function.as_str(), &call.arguments[..])
         {
-            let text = data::serialize(serializer, &self.original(json), &call.keywords).map_err(failed)?;
+            let text = data::serialize(serializer, &self.original(json), &call.keywords)
+                .map_err(failed)?;
             self.secrets.hide_folded(&text);
             self.keep_secrets()?;
             return Ok(Value::from(text).into());
         }
-        let value = self.renderer()?.call(&self.environment(), call).transpose().map_err(failed)?.unwrap_or_default();
+        let value = self
+            .renderer()?
+            .call(&self.environment(), call)
+            .transpose()
+            .map_err(failed)?
+            .unwrap_or_default();
         self.keep_secrets()?;
         if is_binary(&value) {
             return Err(FunctionError::Failed(format!(
@@ -272,7 +311,10 @@ impl modules::Tree for Sources {
 
     fn mode(&self, saltenv: &str, path: &str) -> Result<Option<u32>, FunctionError> {
         let Some(remote) = &self.remote else { return Ok(None) };
-        remote.revision(saltenv).map_err(failed)?.map_or(Ok(None), |revision| revision.mode(path).map_err(failed))
+        remote
+            .revision(saltenv)
+            .map_err(failed)?
+            .map_or(Ok(None), |revision| revision.mode(path).map_err(failed))
     }
 
     fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
@@ -284,7 +326,10 @@ impl modules::Tree for Sources {
 
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
         let names = data::map_of(
-            template.context.iter().map(|(name, json)| (name.as_str(), data::deep_copy(&self.original(json)))),
+            template
+                .context
+                .iter()
+                .map(|(name, json)| (name.as_str(), data::deep_copy(&self.original(json)))),
         );
         self.renderer()?
             .file(template.saltenv, template.path.unwrap_or_default(), template.text, &names)
@@ -300,7 +345,11 @@ impl modules::Tree for Sources {
             return Some(self.renderer().map(|_| Value::from(true).into()));
         }
         if call.function == "cp.push" {
-            return Some(push::push(&*HOST.with_borrow(Weak::upgrade)?, self.templates.masters.as_deref(), call));
+            return Some(push::push(
+                &*HOST.with_borrow(Weak::upgrade)?,
+                self.templates.masters.as_deref(),
+                call,
+            ));
         }
         if let Some(result) = self.call_agent(call) {
             return Some(result.map(Into::into).map_err(failed));
@@ -337,11 +386,20 @@ impl Templates {
 
 impl saltern_sls::Host for Templates {
     fn has(&self, function: &str) -> bool {
-        self.is_built_in(function) || Sources::with_bridge().is_some_and(|sources| sources.salt_has(function))
+        self.is_built_in(function)
+            || Sources::with_bridge().is_some_and(|sources| sources.salt_has(function))
     }
 
-    fn render(&self, minion: &Minion, sls: &saltern_sls::Foreign<'_>) -> Option<Result<Value, String>> {
-        Some(Sources::with_bridge()?.ask_salt_for(minion, &sls.into()).map_err(|failure| failure.to_string()))
+    fn render(
+        &self,
+        minion: &Minion,
+        sls: &saltern_sls::Foreign<'_>,
+    ) -> Option<Result<Value, String>> {
+        Some(
+            Sources::with_bridge()?
+                .ask_salt_for(minion, &sls.into())
+                .map_err(|failure| failure.to_string()),
+        )
     }
 
     fn reacts(&self, module: &str) -> bool {
@@ -349,7 +407,9 @@ impl saltern_sls::Host for Templates {
     }
 
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
-        let host = HOST.with_borrow(Weak::upgrade).ok_or_else(|| saltern_sls::Error::other("the run is over"))?;
+        let host = HOST
+            .with_borrow(Weak::upgrade)
+            .ok_or_else(|| saltern_sls::Error::other("the run is over"))?;
         if !Trial::admits(&host.kept(), &call.function) {
             return Err(saltern_sls::Error::other("it is not run on trial"));
         }
@@ -358,8 +418,16 @@ impl saltern_sls::Host for Templates {
         let may_change_host = catalog::find(&call.function)
             .is_none_or(|entry| entry.runner != Runner::Engine && !entry.has(Flag::ReadOnly));
         if may_change_host {
-            let first = call.arguments.first().or(call.keywords.get("cmd")).and_then(Value::as_str).unwrap_or_default();
-            host.kept::<TemplateCommands>().0.borrow_mut().push(format!("{} {first}", call.function));
+            let first = call
+                .arguments
+                .first()
+                .or(call.keywords.get("cmd"))
+                .and_then(Value::as_str)
+                .unwrap_or_default();
+            host.kept::<TemplateCommands>()
+                .0
+                .borrow_mut()
+                .push(format!("{} {first}", call.function));
         }
         self.secrets.keep_new().map_err(saltern_sls::Error::other)?;
 
@@ -372,9 +440,13 @@ impl saltern_sls::Host for Templates {
 
     fn now(&self) -> Zoned {
         let micros = i64::try_from(self.context.clock.wall_unix_micros()).unwrap_or_default();
-        // `TimeZone::system` would first list the whole database of zones, which takes longer than a small run.
-        let local = std::fs::read("/etc/localtime").ok().filter(|_| std::env::var_os("TZ").is_none());
-        let zone = local.and_then(|bytes| TimeZone::tzif("local", &bytes).ok()).unwrap_or_else(TimeZone::system);
+        // `TimeZone::system` would first list the whole database of zones, which takes longer than
+        // a small run.
+        let local =
+            std::fs::read("/etc/localtime").ok().filter(|_| std::env::var_os("TZ").is_none());
+        let zone = local
+            .and_then(|bytes| TimeZone::tzif("local", &bytes).ok())
+            .unwrap_or_else(TimeZone::system);
         Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(zone)
     }
 

@@ -2,7 +2,9 @@
 
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
-use saltern_modules::{self as modules, Args, ArgumentError, FunctionError, Invocation, Outcomes, Returned};
+use saltern_modules::{
+    self as modules, Args, ArgumentError, FunctionError, Invocation, Outcomes, Returned,
+};
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::top::{self, TOP, Wanted};
@@ -58,18 +60,24 @@ impl Engine {
             let mut call = call.clone();
             // The minion's own `saltenv` counts where the call names none.
             let takes_saltenv = entry.is_some_and(|entry| entry.has_parameter("saltenv"));
-            call.keywords.extend(takes_saltenv.then(|| ("__env__".into(), self.sources.environment().into())));
+            call.keywords.extend(
+                takes_saltenv.then(|| ("__env__".into(), self.sources.environment().into())),
+            );
             return modules::call(&self.host, &call);
         };
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
         self.take_options(&args)?;
         match call.function.strip_prefix("state.") {
-            Some("running") => Ok(Value::from_iter(RunLock::holder(&self.data_dir).map_err(failed)?).into()),
+            Some("running") => {
+                Ok(Value::from_iter(RunLock::holder(&self.data_dir).map_err(failed)?).into())
+            }
             Some("shadow") => self.shadow(&args),
             Some("check") => self.run_checks(&args),
             Some(verb) => self.state(verb, &args).or_else(|refusal| match refusal {
-                StateRunError::Messages(messages, retcode) => Ok(Returned { value: messages.into(), retcode }),
+                StateRunError::Messages(messages, retcode) => {
+                    Ok(Returned { value: messages.into(), retcode })
+                }
                 StateRunError::Failure(failure) => Err(failure),
             }),
             None => {
@@ -91,16 +99,17 @@ impl Engine {
             options.extend(args.optional_flag(name)?.map(|flag| (name.to_owned(), flag.into())));
         }
         if let Some(pillar) = args.get("pillar") {
-            let pillar = pillar
-                .as_object()
-                .ok_or_else(|| ArgumentError("pillar has to be a mapping, like '{port: 80}'".into()))?;
+            let pillar = pillar.as_object().ok_or_else(|| {
+                ArgumentError("pillar has to be a mapping, like '{port: 80}'".into())
+            })?;
             self.sources.given_pillar.replace(pillar.clone());
         }
         Ok(())
     }
 
     fn state(&self, verb: &str, args: &Args) -> Result<Returned, StateRunError> {
-        // Only `apply` and `test` fall back on the top file: a grant of `state.sls` is none of a highstate.
+        // Only `apply` and `test` fall back on the top file: a grant of `state.sls` is none of a
+        // highstate.
         for (name, needed) in [("mods", verb.contains("sls")), ("id_", verb == "sls_id")] {
             if needed && args.get(name).is_none() {
                 return Err(ArgumentError(format!("{name} is missing")).into());
@@ -111,16 +120,21 @@ impl Engine {
         }
         let exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
         let queue = args.flag("queue", matches!(verb, "plan" | "apply_plan" | "deploy"))?;
-        let lock =
-            exclusive.then(|| RunLock::take(&self.data_dir, &self.host, verb, queue)).transpose().map_err(refuse)?;
-        let renderer =
-            self.renderer().map_err(|failure| StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR))?;
+        let lock = exclusive
+            .then(|| RunLock::take(&self.data_dir, &self.host, verb, queue))
+            .transpose()
+            .map_err(refuse)?;
+        let renderer = self.renderer().map_err(|failure| {
+            StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR)
+        })?;
         if verb == "show_top" {
             return Ok(by_environment(&self.wanted(&renderer, args)?).into());
         }
         let mut high = self.high(verb, &renderer, args)?;
         match args.get("exclude") {
-            Some(Value::String(names)) => high.exclude(&from_json(&names.split(',').map(str::trim).collect(), false)),
+            Some(Value::String(names)) => {
+                high.exclude(&from_json(&names.split(',').map(str::trim).collect(), false))
+            }
             Some(list) => high.exclude(&from_json(list, false)),
             None => {}
         }
@@ -130,7 +144,9 @@ impl Engine {
         let mut low = high.compile()?;
         if let Some(id) = args.text("id_")? {
             low.retain_id(&id);
-            low.states().next().ok_or_else(|| refuse(format!("No matches for ID '{id}' found in these SLS")))?;
+            low.states()
+                .next()
+                .ok_or_else(|| refuse(format!("No matches for ID '{id}' found in these SLS")))?;
         }
         match verb {
             "show_low_sls" | "show_lowstate" => Ok(to_json(&low.show()).into()),
@@ -147,16 +163,21 @@ impl Engine {
         let environment = self.sources.environment();
         let document = match verb {
             "single" => {
-                let arguments: Value = args.keywords().iter().map(|(name, value)| json!({ name: value })).collect();
+                let arguments: Value =
+                    args.keywords().iter().map(|(name, value)| json!({ name: value })).collect();
                 Document::of(from_json(
                     &json!({ args.required_text("name")?: { args.required_text("fun")?: arguments } }),
                     true,
                 ))
             }
             "high" => Document::of(from_json(args.get("data").unwrap_or_default(), true)),
-            "template_str" => {
-                renderer.document(&environment, "", "", &args.required_text("tem")?, &data::Value::UNDEFINED)?
-            }
+            "template_str" => renderer.document(
+                &environment,
+                "",
+                "",
+                &args.required_text("tem")?,
+                &data::Value::UNDEFINED,
+            )?,
             _ => {
                 self.require_environment(args.get("mods").is_some()).map_err(refuse)?;
                 let wanted = self.wanted(renderer, args)?;
@@ -166,7 +187,10 @@ impl Engine {
                         self.host.context.id
                     )));
                 }
-                wanted.iter().try_for_each(|one| self.sources.load_python(&one.environment)).map_err(refuse)?;
+                wanted
+                    .iter()
+                    .try_for_each(|one| self.sources.load_python(&one.environment))
+                    .map_err(refuse)?;
                 return Ok(High::gather(renderer, &wanted)?);
             }
         };
@@ -190,7 +214,8 @@ impl Engine {
         if args.get("mods").is_none() {
             let path = args.text("topfn")?.unwrap_or_else(|| TOP.into());
             let only = self.sources.option("saltenv");
-            let mut wanted = top::select(renderer, path.trim_start_matches("salt://"), only.as_str())?;
+            let mut wanted =
+                top::select(renderer, path.trim_start_matches("salt://"), only.as_str())?;
             // Those of `master_tops`.
             for (environment, names) in &self.sources.received_pillar().map_err(refuse)?.tops {
                 let names = names.iter().filter(|_| only.is_null() || only == *environment);
@@ -202,16 +227,24 @@ impl Engine {
             }
             return Ok(wanted);
         }
-        let wanted =
-            |sls: &str| Wanted { environment: self.sources.environment(), sls: sls.trim().into(), ..Wanted::default() };
+        let wanted = |sls: &str| Wanted {
+            environment: self.sources.environment(),
+            sls: sls.trim().into(),
+            ..Wanted::default()
+        };
         Ok(args.texts("mods")?.join(",").split(',').map(wanted).collect())
     }
 }
 
 fn by_environment(wanted: &[Wanted]) -> Value {
-    let names =
-        |environment: &str| distinct(wanted.iter().filter(|one| one.environment == environment).map(|one| &one.sls));
-    wanted.iter().map(|one| (one.environment.clone(), names(&one.environment))).collect::<Map>().into()
+    let names = |environment: &str| {
+        distinct(wanted.iter().filter(|one| one.environment == environment).map(|one| &one.sls))
+    };
+    wanted
+        .iter()
+        .map(|one| (one.environment.clone(), names(&one.environment)))
+        .collect::<Map>()
+        .into()
 }
 
 fn distinct<'a>(names: impl Iterator<Item = &'a String>) -> Value {

@@ -1,7 +1,8 @@
-//! One run at a time: a lock on a file of the data directory, whose first line says who runs and how far the run has come.
+//! One run at a time: a lock on a file of the data directory, whose first line says who runs and
+//! how far the run has come.
 //!
-//! **Invariants.** The kernel frees the lock with its process, so a killed run blocks no later one. The line is for people: a
-//! disk that does not take it stops nothing.
+//! **Invariants.** The kernel frees the lock with its process, so a killed run blocks no later one.
+//! The line is for people: a disk that does not take it stops nothing.
 
 use saltern_modules::{FunctionError, Host};
 use saltern_wire::JobId;
@@ -22,28 +23,52 @@ pub(super) struct RunLock {
 }
 
 impl RunLock {
-    /// Takes the lock for `state.VERB`. If another run has it, waits with `queue` and fails without.
-    pub(super) fn take(data_dir: &Path, host: &Host, verb: &str, queue: bool) -> Result<Self, FunctionError> {
+    /// Takes the lock for `state.VERB`. If another run has it, waits with `queue` and fails
+    /// without.
+    pub(super) fn take(
+        data_dir: &Path,
+        host: &Host,
+        verb: &str,
+        queue: bool,
+    ) -> Result<Self, FunctionError> {
         let path = data_dir.join(FILE);
         let unusable = |error: io::Error| {
-            FunctionError::Failed(format!("{} cannot be locked: {error}; run as root, or set data_dir", path.display()))
+            FunctionError::Failed(format!(
+                "{} cannot be locked: {error}; run as root, or set data_dir",
+                path.display()
+            ))
         };
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
-        let file =
-            File::options().write(true).create(true).truncate(false).mode(0o600).open(&path).map_err(unusable)?;
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(&path)
+            .map_err(unusable)?;
         // A disk that takes no ticket stops no run.
-        let ticket = host.context.job.filter(|_| queue).and_then(|jid| Ticket::draw(data_dir, jid).ok());
-        while !ticket.as_ref().is_none_or(Ticket::is_first) || !is_granted(file.try_lock()).map_err(unusable)? {
+        let ticket =
+            host.context.job.filter(|_| queue).and_then(|jid| Ticket::draw(data_dir, jid).ok());
+        while !ticket.as_ref().is_none_or(Ticket::is_first)
+            || !is_granted(file.try_lock()).map_err(unusable)?
+        {
             match Self::holder(data_dir).map_err(unusable)? {
                 Some(holder) if !queue => {
-                    return Err(FunctionError::Failed(format!("{holder}; pass queue=True to wait for it")));
+                    return Err(FunctionError::Failed(format!(
+                        "{holder}; pass queue=True to wait for it"
+                    )));
                 }
                 Some(_) | None => host.sleep(PAUSE)?,
             }
         }
         let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
-        let lock =
-            Self { file, who: format!("The function \"state.{verb}\" is running as PID {}{job}", std::process::id()) };
+        let lock = Self {
+            file,
+            who: format!(
+                "The function \"state.{verb}\" is running as PID {}{job}",
+                std::process::id()
+            ),
+        };
         lock.tell("rendering");
         Ok(lock)
     }
@@ -58,7 +83,11 @@ impl RunLock {
             return Ok(None);
         }
         Ok(Some(
-            BufReader::new(file).lines().next().and_then(Result::ok).unwrap_or_else(|| "States are running".into()),
+            BufReader::new(file)
+                .lines()
+                .next()
+                .and_then(Result::ok)
+                .unwrap_or_else(|| "States are running".into()),
         ))
     }
 
@@ -67,7 +96,8 @@ impl RunLock {
     }
 }
 
-/// A job's place among those that wait. They run in the order of their jids, so that the newest revision is applied last.
+/// A job's place among those that wait. They run in the order of their jids, so that the newest
+/// revision is applied last.
 struct Ticket {
     path: PathBuf,
     /// Locked while the job waits: the ticket of a killed job does not count.
@@ -85,8 +115,12 @@ impl Ticket {
     }
 
     fn is_first(&self) -> bool {
-        let tickets = self.path.parent().into_iter().flat_map(std::fs::read_dir).flatten().flatten();
-        let mut earlier = tickets.map(|ticket| ticket.path()).filter(|path| *path < self.path).flat_map(File::open);
+        let tickets =
+            self.path.parent().into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let mut earlier = tickets
+            .map(|ticket| ticket.path())
+            .filter(|path| *path < self.path)
+            .flat_map(File::open);
         earlier.all(|ticket| is_granted(ticket.try_lock_shared()).unwrap_or(true))
     }
 }
@@ -97,7 +131,8 @@ impl Drop for Ticket {
     }
 }
 
-/// The state that the job `jid` has come to, if it holds the lock. The state's id is left out: a template may have put a secret there.
+/// The state that the job `jid` has come to, if it holds the lock. The state's id is left out: a
+/// template may have put a secret there.
 pub fn progress(data_dir: &Path, jid: JobId) -> Option<String> {
     let holder = RunLock::holder(data_dir).ok()??;
     let (_, progress) = holder.split_once(&format!(" with jid {jid}, at "))?;
@@ -119,8 +154,9 @@ mod tests {
     #[test]
     fn jobs_wait_for_earlier_ones_that_live() {
         let dir = tempfile::tempdir().unwrap();
-        let draw =
-            |last: u8| Ticket::draw(dir.path(), format!("2026010100000000000{last}").parse().unwrap()).unwrap();
+        let draw = |last: u8| {
+            Ticket::draw(dir.path(), format!("2026010100000000000{last}").parse().unwrap()).unwrap()
+        };
         let later = draw(3);
         let earlier = draw(2);
         File::create(later.path.with_file_name("20260101000000000001")).unwrap();

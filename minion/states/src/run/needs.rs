@@ -1,4 +1,5 @@
-//! Which files of the masters one state needs, as far as its arguments say. Only directories are fetched to find that out.
+//! Which files of the masters one state needs, as far as its arguments say. Only directories are
+//! fetched to find that out.
 
 use super::check::arguments_for;
 use crate::files::Remote;
@@ -11,11 +12,20 @@ use saltern_wire::{Map, Value};
 use std::io;
 
 /// With one of these a state may never act, so what it lacks fails that state alone.
-const CONDITIONS: [&str; 8] =
-    ["onlyif", "unless", "onfail", "onfail_any", "onfail_all", "onchanges", "onchanges_any", "prereq"];
+const CONDITIONS: [&str; 8] = [
+    "onlyif",
+    "unless",
+    "onfail",
+    "onfail_any",
+    "onfail_all",
+    "onchanges",
+    "onchanges_any",
+    "prereq",
+];
 
 /// Parameters of built-in functions whose files all have to be there.
-const FILE_PARAMETERS: [&str; 6] = ["sources", "signature", "key_url", "debconf", "identity", "load"];
+const FILE_PARAMETERS: [&str; 6] =
+    ["sources", "signature", "key_url", "debconf", "identity", "load"];
 
 /// The same where the source is checked against a hash.
 const HASH_PARAMETERS: [&str; 3] = ["source_hash", "source_hashes", "source_hash_sig"];
@@ -46,7 +56,9 @@ impl<'a> Needs<'a> {
     pub(super) fn of(host: &Host, remote: &'a Remote, state: &'a State) -> io::Result<Self> {
         let function = find_state(&state.full_function());
         let mut chunk = json_chunk(state);
-        let args = match function.and_then(|function| function.bind(&arguments_for(function, chunk.clone())).ok()) {
+        let args = match function
+            .and_then(|function| function.bind(&arguments_for(function, chunk.clone())).ok())
+        {
             Some(args) => args,
             None => Args::bind(ANYTHING, &[], &chunk).map_err(io::Error::other)?,
         };
@@ -58,7 +70,8 @@ impl<'a> Needs<'a> {
         if is_source_in_tree {
             chunk.remove("source");
         }
-        needs.mentioned = texts_in(chunk.values()).into_iter().filter_map(|text| needs.in_tree(text)).collect();
+        needs.mentioned =
+            texts_in(chunk.values()).into_iter().filter_map(|text| needs.in_tree(text)).collect();
         Ok(needs)
     }
 
@@ -70,7 +83,9 @@ impl<'a> Needs<'a> {
     /// Whether it reads them on the host as that is now.
     pub(super) fn is_due(&self, host: &Host) -> bool {
         let paths = self.guarding_paths();
-        !self.has_condition() && (paths.is_empty() || paths.iter().any(|path| matches!(host.file_type(path), Ok(None))))
+        !self.has_condition()
+            && (paths.is_empty()
+                || paths.iter().any(|path| matches!(host.file_type(path), Ok(None))))
     }
 
     pub(super) fn has_template(&self) -> bool {
@@ -78,7 +93,9 @@ impl<'a> Needs<'a> {
     }
 
     fn has_condition(&self) -> bool {
-        CONDITIONS.iter().any(|key| self.state.chunk.get(*key).is_some_and(|value| !value.is_none()))
+        CONDITIONS
+            .iter()
+            .any(|key| self.state.chunk.get(*key).is_some_and(|value| !value.is_none()))
             || matches!(self.args.flag("create", true), Ok(false))
             || self.state.function == "wait_script"
     }
@@ -86,7 +103,8 @@ impl<'a> Needs<'a> {
     /// The state reads nothing if all of these exist.
     fn guarding_paths(&self) -> Vec<String> {
         let named = [self.state.list("creates"), self.state.list("if_missing")].concat();
-        let kept = matches!(self.args.flag("replace", true), Ok(false)).then(|| self.state.name.clone());
+        let kept =
+            matches!(self.args.flag("replace", true), Ok(false)).then(|| self.state.name.clone());
         named.iter().filter_map(|path| path.as_str().map(String::from)).chain(kept).collect()
     }
 
@@ -94,7 +112,8 @@ impl<'a> Needs<'a> {
         self.function.is_some_and(|function| function.name == "file.recurse")
     }
 
-    /// Takes the first `source` that exists. False if there is none, or the state may take one from outside the tree.
+    /// Takes the first `source` that exists. False if there is none, or the state may take one from
+    /// outside the tree.
     fn choose_source(&mut self, host: &Host) -> io::Result<bool> {
         let urls = self.alternatives();
         for url in &urls {
@@ -105,7 +124,9 @@ impl<'a> Needs<'a> {
             if self.is_recurse() {
                 // The state itself tells what is wrong with its patterns.
                 let managed = trial::managed_files(host, &self.args).into_iter().flatten();
-                self.files = managed.filter_map(|args| self.in_tree(args.get("source")?.as_str()?)).collect();
+                self.files = managed
+                    .filter_map(|args| self.in_tree(args.get("source")?.as_str()?))
+                    .collect();
             } else {
                 self.files.push(file);
                 self.args = self.args.clone().with("source", url.as_str());
@@ -128,7 +149,9 @@ impl<'a> Needs<'a> {
             return self.state.name.split(' ').take(1).map(String::from).collect();
         }
         // An item may map a source to its hash.
-        let url = |item: &Value| item.as_str().map(String::from).or_else(|| item.as_object()?.keys().next().cloned());
+        let url = |item: &Value| {
+            item.as_str().map(String::from).or_else(|| item.as_object()?.keys().next().cloned())
+        };
         self.args.list("source").iter().filter_map(url).collect()
     }
 
@@ -138,15 +161,19 @@ impl<'a> Needs<'a> {
     }
 
     fn require_others(&mut self, is_source_in_tree: bool) -> io::Result<()> {
-        let sources = texts_in(["source", "sources"].into_iter().filter_map(|name| self.args.get(name)));
-        let downloads =
-            !is_source_in_tree && sources.iter().any(|url| matches!(Source::parse(url, ""), Ok(Source::Remote)));
-        let checks_hash = (downloads || self.state.module == "archive") && self.args.filled("skip_verify").is_none();
+        let sources =
+            texts_in(["source", "sources"].into_iter().filter_map(|name| self.args.get(name)));
+        let downloads = !is_source_in_tree
+            && sources.iter().any(|url| matches!(Source::parse(url, ""), Ok(Source::Remote)));
+        let checks_hash = (downloads || self.state.module == "archive")
+            && self.args.filled("skip_verify").is_none();
         let parameters = FILE_PARAMETERS
             .into_iter()
             .chain(HASH_PARAMETERS.into_iter().filter(|_| checks_hash))
             .chain(self.joins_sources().then_some("source"));
-        let urls = texts_in(parameters.filter(|name| self.takes(name)).filter_map(|name| self.args.get(name)));
+        let urls = texts_in(
+            parameters.filter(|name| self.takes(name)).filter_map(|name| self.args.get(name)),
+        );
         for url in urls {
             match self.in_tree(url) {
                 Some(file) if self.exists(&file)? => self.files.push(file),
@@ -165,7 +192,9 @@ impl<'a> Needs<'a> {
     fn exists(&self, file: &TreeFile) -> io::Result<bool> {
         let Some(revision) = self.remote.revision(&file.environment)? else { return Ok(false) };
         let entry = revision.entry(&file.path)?;
-        Ok(entry.is_some_and(|entry| self.function.is_none() || entry.kind.is_file() != self.is_recurse()))
+        Ok(entry.is_some_and(|entry| {
+            self.function.is_none() || entry.kind.is_file() != self.is_recurse()
+        }))
     }
 
     fn in_tree(&self, url: &str) -> Option<TreeFile> {

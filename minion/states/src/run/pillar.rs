@@ -1,7 +1,8 @@
 //! The pillar of a run, from a master.
 //!
-//! **Invariants.** It is fetched once, whole, before the first state, and lives in the memory of the run alone. So neither a
-//! failover nor a restart of the agent changes it; only a state that asks for `reload_pillar` does.
+//! **Invariants.** It is fetched once, whole, before the first state, and lives in the memory of
+//! the run alone. So neither a failover nor a restart of the agent changes it; only a state that
+//! asks for `reload_pillar` does.
 
 use super::engine::{Sources, failed};
 use crate::masters::Masters;
@@ -29,18 +30,24 @@ impl Sources {
             return Ok(Rc::clone(received));
         }
         let context = &self.templates.context;
-        let environment = self.option("pillarenv").as_str().map(Environment::new).transpose().map_err(failed)?;
-        let request =
-            PillarRequest { job: context.job, environment, asked: context.clock.wall_unix_micros(), offset: 0 };
-        let pillar =
-            fetch(&*remote.masters, &request).map_err(|cause| failed(format!("Pillar failed to render: {cause}")))?;
+        let environment =
+            self.option("pillarenv").as_str().map(Environment::new).transpose().map_err(failed)?;
+        let request = PillarRequest {
+            job: context.job,
+            environment,
+            asked: context.clock.wall_unix_micros(),
+            offset: 0,
+        };
+        let pillar = fetch(&*remote.masters, &request)
+            .map_err(|cause| failed(format!("Pillar failed to render: {cause}")))?;
         self.secrets.hide(pillar.derived.iter().cloned());
         self.secrets.give(pillar.secrets.clone());
         self.keep_secrets()?;
         Ok(Rc::clone(self.received.borrow_mut().insert(Rc::new(pillar))))
     }
 
-    /// Call it between a template and whatever uses its result: other jobs and the mine go by the data directory.
+    /// Call it between a template and whatever uses its result: other jobs and the mine go by the
+    /// data directory.
     pub(super) fn keep_secrets(&self) -> Result<(), FunctionError> {
         self.secrets.keep_new().map_err(failed)
     }
@@ -48,21 +55,28 @@ impl Sources {
     /// `minion`, which has the pillar of the command line, with its labels and its whole pillar.
     pub(super) fn with_received(&self, minion: Minion) -> Result<Minion, FunctionError> {
         let received = self.received_pillar()?;
-        let mut grains: Map = saltern_sls::data::to_json(&minion.grains).as_object().cloned().unwrap_or_default();
+        let mut grains: Map =
+            saltern_sls::data::to_json(&minion.grains).as_object().cloned().unwrap_or_default();
         set_labels(&mut grains, &received.labels);
-        let pillar =
-            pillar::with_given(&unpack(&received.data), &minion.pillar, self.option("pillar_merge_lists") == true);
+        let pillar = pillar::with_given(
+            &unpack(&received.data),
+            &minion.pillar,
+            self.option("pillar_merge_lists") == true,
+        );
         Ok(Minion { grains: from_json(&grains.into(), false), pillar, ..minion })
     }
 
-    /// The result of a call as it may leave this host. What the call made of secrets stays hidden in later ones too.
+    /// The result of a call as it may leave this host. What the call made of secrets stays hidden
+    /// in later ones too.
     pub(super) fn without_secrets(&self, mut result: Outcomes) -> Outcomes {
         if let Err(error) = self.secrets.keep() {
             tracing::warn!(%error, "what this run made of secrets will not be masked in later jobs");
         }
         match &mut result {
             Ok(returned) => self.secrets.mask_json(&mut returned.value),
-            Err(FunctionError::Failed(text) | FunctionError::Arguments(ArgumentError(text))) => *text = self.secrets.mask(text),
+            Err(FunctionError::Failed(text) | FunctionError::Arguments(ArgumentError(text))) => {
+                *text = self.secrets.mask(text)
+            }
         }
         result
     }
@@ -105,5 +119,7 @@ fn part(masters: &dyn Masters, request: &PillarRequest) -> Result<PillarPart, St
             return Ok(part);
         }
     }
-    Err("the master is still rendering it after ten minutes: run in batches, or look for a slow ext_pillar".into())
+    Err("the master is still rendering it after ten minutes: run in batches, \
+         or look for a slow ext_pillar"
+        .into())
 }

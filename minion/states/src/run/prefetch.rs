@@ -1,10 +1,11 @@
 //! Brings what a run needs of the masters before its first state, or refuses the run (P16).
 //!
-//! The files that states read are fetched. Their content is made once on trial, which fetches the imports of templates, and asks
-//! pillar and mine. A trial ends where its template asks the host: an earlier state may still change the answer.
+//! The files that states read are fetched. Their content is made once on trial, which fetches the
+//! imports of templates, and asks pillar and mine. A trial ends where its template asks the host:
+//! an earlier state may still change the answer.
 //!
-//! **Caveat.** What a template needs behind that point is fetched when its state runs, from the same revision. So is a large file
-//! of a state that may never read it.
+//! **Caveat.** What a template needs behind that point is fetched when its state runs, from the
+//! same revision. So is a large file of a state that may never read it.
 
 use super::check::arguments_for;
 use super::engine::Engine;
@@ -20,7 +21,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 
-/// Largest file that is fetched although no state may read it, in bytes. An installer behind `creates` is larger.
+/// Largest file that is fetched although no state may read it, in bytes. An installer behind
+/// `creates` is larger.
 const SPECULATIVE_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether a template is being rendered on trial.
@@ -64,10 +66,13 @@ impl Engine {
         let mut pillar_holds = true;
         let mut inputs_hold = true;
         for needs in all {
-            let refuse = |cause: String| needs.state.place.refuse(format!("state '{}': {cause}", needs.state.id));
+            let refuse = |cause: String| {
+                needs.state.place.refuse(format!("state '{}': {cause}", needs.state.id))
+            };
             let mut faults = needs.missing.clone();
             if faults.is_empty() {
-                let is_final = pillar_holds && (inputs_hold || !needs.has_template()) && !needs.has_slot;
+                let is_final =
+                    pillar_holds && (inputs_hold || !needs.has_template()) && !needs.has_slot;
                 let failure = self.try_content(remote, needs).filter(|_| is_final);
                 faults.extend(failure.map(|failure| failure.to_string()));
             }
@@ -85,8 +90,9 @@ impl Engine {
 
     /// Why the content of a state cannot be made.
     fn try_content(&self, remote: &Remote, needs: &Needs<'_>) -> Option<FunctionError> {
-        let make =
-            |function: &str, args: &Args| self.on_trial(|| trial::make_content(&self.host, function, args))?.err();
+        let make = |function: &str, args: &Args| {
+            self.on_trial(|| trial::make_content(&self.host, function, args))?.err()
+        };
         self.sources.begin(needs.state);
         if self.is_bridged(needs.state) {
             // Salt renders these, with variables of its own: the trial only fetches.
@@ -112,15 +118,20 @@ impl Engine {
         (trial.take() == Trial::On).then_some(result)
     }
 
-    /// Fails if the masters lack the environment of the call. The top file may come from any, unless the call names one.
+    /// Fails if the masters lack the environment of the call. The top file may come from any,
+    /// unless the call names one.
     pub(super) fn require_environment(&self, names_sls: bool) -> io::Result<()> {
-        let (Some(remote), environment) = (&self.sources.remote, self.sources.environment()) else { return Ok(()) };
+        let (Some(remote), environment) = (&self.sources.remote, self.sources.environment()) else {
+            return Ok(());
+        };
         let any_will_do = !names_sls && self.sources.option("saltenv").is_null();
-        if remote.revisions()?.files.keys().any(|name| any_will_do || name.as_str() == environment) {
+        if remote.revisions()?.files.keys().any(|name| any_will_do || name.as_str() == environment)
+        {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "The masters have no environment '{environment}': give them a tree with `saltern files push`, or set `file_client: local`"
+            "The masters have no environment '{environment}': \
+             give them a tree with `saltern files push`, or set `file_client: local`"
         )))
     }
 
@@ -133,10 +144,15 @@ impl Engine {
 
 /// Fetches the files of all states together.
 fn fetch(host: &Host, remote: &Remote, all: &[Needs<'_>]) -> io::Result<()> {
-    let (due, conditional): (Vec<&Needs<'_>>, Vec<_>) = all.iter().partition(|needs| needs.is_due(host));
+    let (due, conditional): (Vec<&Needs<'_>>, Vec<_>) =
+        all.iter().partition(|needs| needs.is_due(host));
     fetch_files(remote, due.iter().flat_map(|needs| &needs.files), None)?;
     let mentioned = all.iter().flat_map(|needs| &needs.mentioned);
-    fetch_files(remote, conditional.iter().flat_map(|needs| &needs.files).chain(mentioned), Some(SPECULATIVE_BYTES_MAX))
+    fetch_files(
+        remote,
+        conditional.iter().flat_map(|needs| &needs.files).chain(mentioned),
+        Some(SPECULATIVE_BYTES_MAX),
+    )
 }
 
 fn fetch_files<'a>(
@@ -159,14 +175,18 @@ fn fetch_files<'a>(
     Ok(())
 }
 
-/// Whether templates of later states may see other grains, mine values or accumulators than a trial does.
+/// Whether templates of later states may see other grains, mine values or accumulators than a trial
+/// does.
 fn changes_inputs(state: &State) -> bool {
     let may_change = |function: &str| catalog::runner_of(function) != Some(Runner::Module);
     let calls = if state.module == "module" { module_calls(state) } else { Vec::new() };
-    state.module == "grains" || state.function == "accumulated" || calls.iter().any(|call| may_change(&call.function))
+    state.module == "grains"
+        || state.function == "accumulated"
+        || calls.iter().any(|call| may_change(&call.function))
 }
 
 fn module_calls(state: &State) -> Vec<Invocation> {
-    let arguments = find_state("module.run").map(|function| arguments_for(function, json_chunk(state)));
+    let arguments =
+        find_state("module.run").map(|function| arguments_for(function, json_chunk(state)));
     modules::module_run_calls(&arguments.unwrap_or_default())
 }

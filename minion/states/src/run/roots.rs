@@ -1,7 +1,8 @@
 //! A tree in directories of this host: `file_roots` or `pillar_roots`.
 //!
-//! **Invariants.** The first directory that has a file wins. No path leads out of the directories by `..`; links are followed as far as
-//! [`saltern_repository::boundary`] allows. What cannot be read is an error, not an absence.
+//! **Invariants.** The first directory that has a file wins. No path leads out of the directories
+//! by `..`; links are followed as far as [`saltern_repository::boundary`] allows. What cannot be
+//! read is an error, not an absence.
 
 use crate::settings::{Directories, StateSettings};
 use saltern_modules::TreeEntry;
@@ -47,7 +48,11 @@ impl Roots {
     }
 
     /// Everything below a directory of the tree; `None` if no root has that directory.
-    pub(super) fn entries(&self, environment: &str, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
+    pub(super) fn entries(
+        &self,
+        environment: &str,
+        dir: &str,
+    ) -> io::Result<Option<Vec<TreeEntry>>> {
         let mut entries = None;
         for place in self.places(environment, dir, Metadata::is_dir) {
             let place = place?;
@@ -57,7 +62,8 @@ impl Roots {
         Ok(entries.map(|entries| entries.into_values().collect()))
     }
 
-    /// The places at which the directories of `environment` have something at `path` that `is_wanted`, in their order.
+    /// The places at which the directories of `environment` have something at `path` that
+    /// `is_wanted`, in their order.
     fn places(
         &self,
         environment: &str,
@@ -94,11 +100,13 @@ impl saltern_sls::Tree for Roots {
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-        let Some(place) = self.places(environment, path, Metadata::is_file).next().transpose()? else {
+        let Some(place) = self.places(environment, path, Metadata::is_file).next().transpose()?
+        else {
             return Ok(None);
         };
         let mut content = Vec::new();
-        let read = place.boundary.open(&place.inside).and_then(|mut file| file.read_to_end(&mut content));
+        let read =
+            place.boundary.open(&place.inside).and_then(|mut file| file.read_to_end(&mut content));
         read.map_err(|error| naming(&place.dir.join(&place.inside), &error))?;
         Ok(Some(content))
     }
@@ -110,7 +118,8 @@ impl saltern_sls::Tree for Roots {
 }
 
 impl Place<'_> {
-    /// `above` holds device and inode of the directories on the way, so that a link back to one of them is not followed.
+    /// `above` holds device and inode of the directories on the way, so that a link back to one of
+    /// them is not followed.
     fn walk(
         &self,
         directory: &Path,
@@ -118,32 +127,46 @@ impl Place<'_> {
         above: &[(u64, u64)],
         entries: &mut BTreeMap<String, TreeEntry>,
     ) -> io::Result<()> {
-        let names = self.boundary.names(directory).map_err(|error| naming(&self.dir.join(directory), &error))?;
+        let names = self
+            .boundary
+            .names(directory)
+            .map_err(|error| naming(&self.dir.join(directory), &error))?;
         for name in names {
             let child = directory.join(&name);
             let path = format!("{prefix}{}", name.to_string_lossy());
-            let link = fs::read_link(self.dir.join(&child)).ok().map(|target| target.to_string_lossy().into_owned());
+            let link = fs::read_link(self.dir.join(&child))
+                .ok()
+                .map(|target| target.to_string_lossy().into_owned());
             let identity = self.directory_at(&child)?;
             if let Some(identity) = identity.filter(|identity| !above.contains(identity)) {
                 self.walk(&child, &format!("{path}/"), &[above, &[identity]].concat(), entries)?;
             }
-            entries.entry(path.clone()).or_insert(TreeEntry { path, is_dir: identity.is_some(), link });
+            entries.entry(path.clone()).or_insert(TreeEntry {
+                path,
+                is_dir: identity.is_some(),
+                link,
+            });
         }
         Ok(())
     }
 
-    /// Device and inode of the directory at `inside`. A link that leads outside is no directory: it can be copied as a link, and
-    /// reading through it fails.
+    /// Device and inode of the directory at `inside`. A link that leads outside is no directory: it
+    /// can be copied as a link, and reading through it fails.
     fn directory_at(&self, inside: &Path) -> io::Result<Option<(u64, u64)>> {
         let found = metadata(&self.dir.join(inside))?.filter(Metadata::is_dir);
-        Ok(found.filter(|_| self.boundary.resolve(inside).is_ok()).map(|found| (found.dev(), found.ino())))
+        Ok(found
+            .filter(|_| self.boundary.resolve(inside).is_ok())
+            .map(|found| (found.dev(), found.ino())))
     }
 }
 
 fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
     match fs::metadata(path) {
         Err(error)
-            if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidFilename) =>
+            if matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidFilename
+            ) =>
         {
             Ok(None)
         }

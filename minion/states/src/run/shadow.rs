@@ -1,8 +1,11 @@
-//! `state.shadow`: holds what this minion would do against what the stock salt-minion of the same host would do.
+//! `state.shadow`: holds what this minion would do against what the stock salt-minion of the same
+//! host would do.
 //!
-//! Each side has its own masters, files, grains and pillar, so all of a migration is compared, not only the engine.
+//! Each side has its own masters, files, grains and pillar, so all of a migration is compared, not
+//! only the engine.
 //!
-//! **Invariants.** Both sides run with `test=True`. Salt's comments and changes are never quoted: its secrets are not known here.
+//! **Invariants.** Both sides run with `test=True`. Salt's comments and changes are never quoted:
+//! its secrets are not known here.
 //!
 //! **Caveats.** Salt does not tell the content of a file that is yet to be made.
 
@@ -14,24 +17,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Stock `salt-call`. The program of that name may be ours.
-const SALT_CALL: &str = "import sys, salt.scripts; sys.argv[0] = 'salt-call'; salt.scripts.salt_call()";
+const SALT_CALL: &str =
+    "import sys, salt.scripts; sys.argv[0] = 'salt-call'; salt.scripts.salt_call()";
 
 impl Engine {
     pub(super) fn shadow(&self, args: &Args) -> Outcomes {
         let given = |name: &str| Some((name.into(), args.get(name)?.clone()));
-        let keywords: Map = ["mods", "queue", "saltenv", "pillarenv"].into_iter().filter_map(given).collect();
+        let keywords: Map =
+            ["mods", "queue", "saltenv", "pillarenv"].into_iter().filter_map(given).collect();
         let call = Invocation { function: "state.test".into(), keywords, ..Invocation::default() };
         let returned = self.call(&call)?;
         let Some(ours) = returned.value.as_object() else { return Ok(returned) };
         let salt = self.test_with_salt(&call.keywords)?;
         let mut differences = Vec::new();
-        for (tag, state) in ours.iter().chain(salt.iter().filter(|(tag, _)| !ours.contains_key(*tag))) {
-            differences
-                .extend(difference(salt.get(tag), ours.get(tag)).map(|how| format!("{}: {how}", name(tag, state))));
+        for (tag, state) in
+            ours.iter().chain(salt.iter().filter(|(tag, _)| !ours.contains_key(*tag)))
+        {
+            differences.extend(
+                difference(salt.get(tag), ours.get(tag))
+                    .map(|how| format!("{}: {how}", name(tag, state))),
+            );
         }
-        let same = ours.iter().filter(|(tag, state)| difference(salt.get(*tag), Some(state)).is_none()).count();
-        if let Some((theirs, tag)) = order(&salt, ours).into_iter().zip(order(ours, &salt)).find(|(a, b)| a != b) {
-            differences.push(format!("{}: Salt runs {} before it", name(tag, &ours[tag]), name(theirs, &ours[theirs])));
+        let same = ours
+            .iter()
+            .filter(|(tag, state)| difference(salt.get(*tag), Some(state)).is_none())
+            .count();
+        if let Some((theirs, tag)) =
+            order(&salt, ours).into_iter().zip(order(ours, &salt)).find(|(a, b)| a != b)
+        {
+            differences.push(format!(
+                "{}: Salt runs {} before it",
+                name(tag, &ours[tag]),
+                name(theirs, &ours[theirs])
+            ));
         }
         Ok(Returned {
             retcode: (!differences.is_empty()).into(),
@@ -50,10 +68,12 @@ impl Engine {
             .timeout(Some(Duration::from_secs(salt.process.timeout_seconds)));
         let ran = self.host.query(&program)?;
         // Modules may print before it.
-        let printed: Value = ran.stdout.lines().last().and_then(|line| line.parse().ok()).unwrap_or_default();
+        let printed: Value =
+            ran.stdout.lines().last().and_then(|line| line.parse().ok()).unwrap_or_default();
         printed["local"].as_object().cloned().ok_or_else(|| {
             failed(format!(
-                "stock Salt gave no states ({python}, exit code {}): its `salt-call state.apply test=True` tells why; \
+                "stock Salt gave no states ({python}, exit code {}): \
+                 its `salt-call state.apply test=True` tells why; \
                  see salt_python and salt_config_dir",
                 ran.retcode
             ))
@@ -82,21 +102,30 @@ fn difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
     let ours = &ours?["changes"];
     let mut differing: Vec<String> = differing_aspects(salt, ours).map(String::from).collect();
     // `file.recurse` and `file.directory` have changes for each path.
-    let paths: BTreeSet<&String> = [salt, ours].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
+    let paths: BTreeSet<&String> =
+        [salt, ours].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
     for path in paths.into_iter().filter(|path| path.starts_with('/')) {
-        differing.extend(differing_aspects(&salt[path], &ours[path]).map(|aspect| format!("{aspect} of {path}")));
+        differing.extend(
+            differing_aspects(&salt[path], &ours[path]).map(|aspect| format!("{aspect} of {path}")),
+        );
     }
-    (!differing.is_empty()).then(|| format!("both would change it, with another {}", differing.join(" and ")))
+    (!differing.is_empty())
+        .then(|| format!("both would change it, with another {}", differing.join(" and ")))
 }
 
 /// Compares the changes of one file. Of a new one Salt tells only the name.
 fn differing_aspects(salt: &Value, ours: &Value) -> impl Iterator<Item = &'static str> {
     let is_new = [salt, ours].iter().any(|changes| changes.get("newfile").is_some());
-    let aspects: &'static [&'static str] = if is_new { &["newfile"] } else { &["diff", "mode", "user", "group"] };
-    aspects.iter().copied().filter(move |key| essence(key, &salt[*key]) != essence(key, &ours[*key]))
+    let aspects: &'static [&'static str] =
+        if is_new { &["newfile"] } else { &["diff", "mode", "user", "group"] };
+    aspects
+        .iter()
+        .copied()
+        .filter(move |key| essence(key, &salt[*key]) != essence(key, &ours[*key]))
 }
 
-/// Of a diff, how often each line is added: two programs find different diffs between the same texts.
+/// Of a diff, how often each line is added: two programs find different diffs between the same
+/// texts.
 fn essence<'a>(key: &str, change: &'a Value) -> BTreeMap<&'a str, i64> {
     let text = change.as_str().unwrap_or_default();
     let mut counts = BTreeMap::new();

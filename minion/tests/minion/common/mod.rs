@@ -1,4 +1,5 @@
-//! A cluster for the agent's tests: masters that follow a script, over the network in memory, sharing one truth.
+//! A cluster for the agent's tests: masters that follow a script, over the network in memory,
+//! sharing one truth.
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
@@ -18,13 +19,13 @@ use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::freshness::{FreshnessProof, Newest, NonceTree};
 use saltern_wire::handshake::slot::Slot;
-use saltern_wire::id::{Ordinal, LogIndex};
+use saltern_wire::id::{LogIndex, Ordinal};
 use saltern_wire::io::{Address, Disk, Io, Link, Transport};
 use saltern_wire::job::{Job, Outcome, Recorded};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
-use saltern_wire::master::{Certificate, MasterList, Endpoints, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
-use saltern_wire::session::{Answer, Call, Grant, KeyStatus, CallError, ToMaster, ToMinion};
+use saltern_wire::session::{Answer, Call, CallError, Grant, KeyStatus, ToMaster, ToMinion};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value, decode};
 use std::collections::BTreeMap;
@@ -116,7 +117,13 @@ impl Cluster {
 
     /// A cluster that real minions can attach to.
     pub fn on_loopback(masters: &[u64]) -> Self {
-        let free = || std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound").port();
+        let free = || {
+            std::net::TcpListener::bind("127.0.0.1:0")
+                .expect("a port")
+                .local_addr()
+                .expect("bound")
+                .port()
+        };
         let ports = masters.iter().map(|id| (*id, (free(), free()))).collect();
         let transport = ZmqTransport::new(ConnectionLimits::default()).expect("a transport");
         Self::on(Wiring::Loopback(transport, ports), MemoryNetwork::new(), masters)
@@ -144,7 +151,13 @@ impl Cluster {
 
     /// Publishes a master list with these masters.
     pub fn publish_master_list(&self, generation: u64, version: u64, masters: &[u64]) {
-        self.master_list.send_replace(signed_master_list(&self.ca, generation, version, masters, &self.wiring));
+        self.master_list.send_replace(signed_master_list(
+            &self.ca,
+            generation,
+            version,
+            masters,
+            &self.wiring,
+        ));
     }
 
     /// A later master list with these masters, which no master tells by itself.
@@ -162,7 +175,8 @@ impl Cluster {
         let identity = identity_of(id);
         let master = MasterId(id);
         let public_key = identity.public_key();
-        let certificate = Certificate { cluster: CLUSTER, master, name: host(id), public_key, generation: 1 };
+        let certificate =
+            Certificate { cluster: CLUSTER, master, name: host(id), public_key, generation: 1 };
         let credentials = MasterCredentials {
             identity: identity.clone(),
             certificate: Signed::new(&certificate, ca),
@@ -282,7 +296,9 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(120), wait).await.unwrap_or_else(|_| panic!("never came: {what}"))
+        tokio::time::timeout(Duration::from_secs(120), wait)
+            .await
+            .unwrap_or_else(|_| panic!("never came: {what}"))
     }
 
     /// Waits for the outcome of a job.
@@ -302,7 +318,8 @@ fn signed_master_list(
         let master = MasterId(*id);
         let name = host(*id);
         let public_key = identity_of(*id).public_key();
-        let certificate = Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
+        let certificate =
+            Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
         let (session, fanout) = wiring.addresses(*id);
         let other = |port| Address::new(host(*id), port);
         MasterRecord {
@@ -319,7 +336,17 @@ fn signed_master_list(
         }
     };
     let masters = masters.iter().map(record).collect();
-    Signed::new(&MasterList { cluster: CLUSTER, generation, version, masters, succeeds: vec![], retired: vec![] }, ca)
+    Signed::new(
+        &MasterList {
+            cluster: CLUSTER,
+            generation,
+            version,
+            masters,
+            succeeds: vec![],
+            retired: vec![],
+        },
+        ca,
+    )
 }
 
 impl Master {
@@ -332,7 +359,8 @@ impl Master {
     /// Offers `shown` under the signature of `signed`.
     pub fn offer_changed(&self, shown: &Job, signed: &Job, signer: &Identity) {
         let mut offered = serde_json::to_value(Signed::new(signed, signer)).expect("encodes");
-        offered["body"] = serde_json::to_value(Signed::new(shown, signer)).expect("encodes")["body"].clone();
+        offered["body"] =
+            serde_json::to_value(Signed::new(shown, signer)).expect("encodes")["body"].clone();
         let job = serde_json::from_value(offered).expect("still signed");
         self.tell(ToMinion::Offer(Offer { job, remaining_ms: 60_000 }));
     }
@@ -383,7 +411,12 @@ impl World {
     }
 }
 
-async fn run_session(world: World, link: Link, says: broadcast::Receiver<Said>, token: CancellationToken) {
+async fn run_session(
+    world: World,
+    link: Link,
+    says: broadcast::Receiver<Said>,
+    token: CancellationToken,
+) {
     tokio::select! {
         () = token.cancelled() => {}
         () = serve_session(world, link, says) => {}
@@ -398,7 +431,8 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
         let _ = caller.turn_away(slot, within).await;
         return;
     }
-    let served = caller.serve(&world.credentials, &SystemEntropy, &SystemClock::new(), within).await;
+    let served =
+        caller.serve(&world.credentials, &SystemEntropy, &SystemClock::new(), within).await;
     let Ok(mut session) = served else { return };
     let Ok(ToMaster::Attach(attach)) = session.receiver.recv().await else { return };
     let mut works = !attach.role.is_standby();
@@ -527,7 +561,12 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
         Call::Accept(jids) => truth.accepted.extend(jids),
         Call::ClaimSlot(jid) => {
             *truth.claims.entry(jid).or_default() += 1;
-            return truth.slot_verdicts.get(&jid).cloned().map(Answer::Slot).ok_or(CallError::Unknown);
+            return truth
+                .slot_verdicts
+                .get(&jid)
+                .cloned()
+                .map(Answer::Slot)
+                .ok_or(CallError::Unknown);
         }
         Call::Facts(facts) => truth.facts = Some(facts),
         Call::Return(parts) => {

@@ -1,9 +1,9 @@
 //! What the scripted masters agree on, and what a test wants of them.
 
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::job::Outcome;
 use saltern_wire::mine::MineStamp;
-use saltern_wire::batch::SlotVerdict;
 use saltern_wire::session::{CallError, SessionRole, ToMinion};
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,8 @@ pub struct Truth {
     pub attaches: u32,
     /// What minions asked credit for.
     pub wants: Vec<u64>,
-    /// Calls with more returns than the window and the last credit allow, of sessions that were given some.
+    /// Calls with more returns than the window and the last credit allow, of sessions that were
+    /// given some.
     pub overdrawn: u32,
     /// What sessions were said to be, in order.
     pub roles: Vec<(MasterId, SessionRole)>,

@@ -24,7 +24,10 @@ impl Site {
         let site = Self(tempfile::tempdir().expect("a directory"));
         site.write(
             "minion.yaml",
-            "id: web-1\ndata_dir: TMP/data\nfile_roots: {base: [TMP/salt]}\npillar_roots: {base: [TMP/pillar]}\n",
+            "id: web-1\n\
+             data_dir: TMP/data\n\
+             file_roots: {base: [TMP/salt]}\n\
+             pillar_roots: {base: [TMP/pillar]}\n",
         );
         files.iter().for_each(|(path, text)| site.write(path, text));
         site
@@ -36,7 +39,8 @@ impl Site {
 
     pub(super) fn write(&self, name: &str, text: &str) {
         fs::create_dir_all(self.path(name).parent().expect("below")).expect("made");
-        fs::write(self.path(name), text.replace("TMP", &self.0.path().to_string_lossy())).expect("written");
+        fs::write(self.path(name), text.replace("TMP", &self.0.path().to_string_lossy()))
+            .expect("written");
     }
 
     fn read(&self, name: &str) -> String {
@@ -45,7 +49,9 @@ impl Site {
 
     fn start(&self, line: &str) -> Child {
         let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-minion"));
-        command.args(["call", "-o", "json", "--retcode-passthrough", "-c"]).arg(self.path("minion.yaml"));
+        command
+            .args(["call", "-o", "json", "--retcode-passthrough", "-c"])
+            .arg(self.path("minion.yaml"));
         command
             .args(shlex::split(line).expect("words"))
             .stdout(Stdio::piped())
@@ -73,7 +79,10 @@ impl Site {
     fn refuses(&self, line: &str, code: i32, parts: &[&str]) {
         let (own, value, said) = ended(self.start(line));
         let all = format!("{value} {said}");
-        assert!(own == Some(code) && parts.iter().all(|part| all.contains(part)), "{line}: {own:?} {all}");
+        assert!(
+            own == Some(code) && parts.iter().all(|part| all.contains(part)),
+            "{line}: {own:?} {all}"
+        );
     }
 }
 
@@ -106,7 +115,10 @@ reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/c
     assert_eq!(column(&foretold, "result"), json!([null, true]));
     assert_eq!(column(&foretold, "__may_run__"), json!([null, true]));
     assert_eq!(column(&foretold, "__template_commands__")[0], json!(["cmd.run echo me"]));
-    assert!(column(&foretold, "__commands__")[1].to_string().contains("test -e") && !site.path("conf").exists());
+    assert!(
+        column(&foretold, "__commands__")[1].to_string().contains("test -e")
+            && !site.path("conf").exists()
+    );
     let (_, applied, progress) = ended(site.start("-l info state.apply"));
     assert_eq!(column(&applied, "__source__"), json!(["web/init.sls:3", "web/init.sls:4"]));
     assert!(progress.contains("Running state 2 of 2: cmd.run 'reload'"), "{progress}");
@@ -138,7 +150,9 @@ fn each_function_selects_its_states() {
     ] {
         assert_eq!(column(&site.call(line), "__id__"), ids, "{line}");
     }
-    assert!(site.call("sys.state_doc file")["file.absent"].to_string().contains("file.absent(name"));
+    assert!(
+        site.call("sys.state_doc file")["file.absent"].to_string().contains("file.absent(name")
+    );
     for (line, pointer, expect) in [
         ("state.show_top", "", json!({"base": ["a"]})),
         ("state.show_states", "", json!(["b", "a"])),
@@ -204,9 +218,17 @@ fn mistakes_are_named_with_their_remedy() {
         ("pillar/a.sls", "key: !!binary /w=="),
     ]);
     site.refuses("state.apply", 1, &["No top file gives states to web-1"]);
-    site.refuses("state.apply a", 2, &["file.absent cannot react to watch or listen; use onchanges"]);
+    site.refuses(
+        "state.apply a",
+        2,
+        &["file.absent cannot react to watch or listen; use onchanges"],
+    );
     site.refuses("state.apply escape", 1, &["non-existing template"]);
-    site.refuses("state.template_str '{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}'", 1, &["recursion limit"]);
+    site.refuses(
+        "state.template_str '{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}'",
+        1,
+        &["recursion limit"],
+    );
     site.write("salt/again.sls", "{% do salt['slsutil.renderer']('salt://again.sls') %}");
     site.refuses("state.apply again", 1, &["again.sls:1: templates render each other more than"]);
     site.refuses("state.sls mods=None", 1, &["mods is missing"]);
@@ -215,7 +237,11 @@ fn mistakes_are_named_with_their_remedy() {
     site.refuses("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
     site.refuses("pillar.get key", 1, &["gave binary data"]);
     site.refuses("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
-    site.refuses("--data-dir /dev/null/x state.apply a", 1, &["cannot be locked", "run as root, or set data_dir"]);
+    site.refuses(
+        "--data-dir /dev/null/x state.apply a",
+        1,
+        &["cannot be locked", "run as root, or set data_dir"],
+    );
     site.call("state.apply x.mine");
     site.refuses("--master m1 --local state.apply x.mine", 1, &["x/mine.sls:1: mine.get"]);
     site.write("pillar/a.sls", "a: 1\nb: {{ nothing }}");
@@ -228,7 +254,8 @@ fn mistakes_are_named_with_their_remedy() {
 
 #[test]
 fn a_second_run_is_refused_or_waits() {
-    let site = Site::new(&[("salt/gated.sls", GATED), ("salt/next.sls", "echo next >> TMP/log: cmd.run")]);
+    let site =
+        Site::new(&[("salt/gated.sls", GATED), ("salt/next.sls", "echo next >> TMP/log: cmd.run")]);
     let first = site.start_gated();
     let queued = site.start("state.apply next queue=True");
     let holder = format!("is running as PID {}, at state 2 of 3: cmd.run 'second'", first.id());
@@ -237,7 +264,10 @@ fn a_second_run_is_refused_or_waits() {
     site.call("state.single test.nop x concurrent=True");
     site.write("gate", "");
     assert_eq!([ended(first).0, ended(queued).0], [Some(0); 2]);
-    assert_eq!((site.read("log").as_str(), site.call("state.running")), ("first\nthird\nnext\n", json!([])));
+    assert_eq!(
+        (site.read("log").as_str(), site.call("state.running")),
+        ("first\nthird\nnext\n", json!([]))
+    );
 }
 
 #[test]
@@ -256,7 +286,8 @@ fn a_killed_run_starts_no_further_state_and_the_next_one_goes_on() {
 #[test]
 fn a_signal_ends_a_run_that_is_busy_in_a_template() {
     // Each step is a call of ours, so that the limit of steps is far away.
-    let sls = "{% do salt['file.touch']('TMP/waits') %}{% for _ in range(9999) %}{% do range(99999)|list|unique %}{% endfor %}";
+    let sls = "{% do salt['file.touch']('TMP/waits') %}{% for _ in range(9999) %}{% do \
+               range(99999)|list|unique %}{% endfor %}";
     let site = Site::new(&[("salt/gated.sls", sls)]);
     let run = site.start_gated();
     kill_process(Pid::from_child(&run), Signal::TERM).expect("ours");
@@ -265,7 +296,11 @@ fn a_signal_ends_a_run_that_is_busy_in_a_template() {
 
 #[test]
 fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
-    let site = Site::new(&[("salt/top.sls", "{}"), ("shared/motd", "hello"), ("shared/web.sls", "a: test.nop")]);
+    let site = Site::new(&[
+        ("salt/top.sls", "{}"),
+        ("shared/motd", "hello"),
+        ("shared/web.sls", "a: test.nop"),
+    ]);
     std::os::unix::fs::symlink("../shared", site.path("salt/linked")).expect("linked");
 
     for line in ["cp.get_file_str salt://linked/motd", "state.show_sls linked.web"] {
@@ -296,15 +331,20 @@ fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
         "grep -q a.b @",
         "grep -q c @",
     ];
-    let paths =
-        ["file", "file/", "file/x", "empty", "directory", "link", "broken", "none", "fi*e"].map(|name| site.path(name));
-    let lines = forms.iter().flat_map(|form| paths.iter().map(|path| form.replace('@', &path.to_string_lossy())));
-    let lines: Vec<String> = lines.chain(["which sh", "which no-such", "command -v cd"].map(String::from)).collect();
-    let states: Value = lines.iter().map(|line| (line.clone(), json!({"test.nop": [{"onlyif": line}]}))).collect();
+    let paths = ["file", "file/", "file/x", "empty", "directory", "link", "broken", "none", "fi*e"]
+        .map(|name| site.path(name));
+    let lines = forms
+        .iter()
+        .flat_map(|form| paths.iter().map(|path| form.replace('@', &path.to_string_lossy())));
+    let lines: Vec<String> =
+        lines.chain(["which sh", "which no-such", "command -v cd"].map(String::from)).collect();
+    let states: Value =
+        lines.iter().map(|line| (line.clone(), json!({"test.nop": [{"onlyif": line}]}))).collect();
     site.write("salt/a.sls", &states.to_string());
     let comments = column(&site.call("state.apply a"), "comment");
     for (at, line) in lines.iter().enumerate() {
-        let by_shell = Command::new("sh").args(["-c", line]).output().expect("ran").status.success();
+        let by_shell =
+            Command::new("sh").args(["-c", line]).output().expect("ran").status.success();
         assert_eq!(comments[at] == "Success!", by_shell, "{line}: {}", comments[at]);
     }
 }

@@ -9,22 +9,29 @@ use saltern_wire::Value;
 use serde_json::json;
 
 /// The parameters by which a state takes text for a file.
-const TEXT_PARAMETERS: [&str; 7] = ["contents", "content", "text", "repl", "dataset", "key_values", "sections"];
+const TEXT_PARAMETERS: [&str; 7] =
+    ["contents", "content", "text", "repl", "dataset", "key_values", "sections"];
 
-/// Returns the arguments, one set for each way of writing, with which `function` writes `secret` into an existing file.
+/// Returns the arguments, one set for each way of writing, with which `function` writes `secret`
+/// into an existing file.
 fn writing(function: &str, secret: &str) -> Vec<Value> {
     match function {
-        "file.managed" => vec![json!({"contents": secret}), json!({"contents": secret, "encoding": "utf-8"})],
+        "file.managed" => {
+            vec![json!({"contents": secret}), json!({"contents": secret, "encoding": "utf-8"})]
+        }
         "file.append" | "file.prepend" => vec![json!({"text": secret, "template": null})],
         "file.blockreplace" => vec![json!({"content": secret, "append_if_not_found": true})],
         "file.line" => vec![json!({"content": secret, "mode": "insert", "location": "end"})],
-        "file.replace" => vec![json!({"pattern": "old", "repl": secret, "backslash_literal": true})],
+        "file.replace" => {
+            vec![json!({"pattern": "old", "repl": secret, "backslash_literal": true})]
+        }
         "file.keyvalue" => vec![json!({"key_values": {"key": secret}})],
         "ini.options_present" => vec![json!({"sections": {"main": {"key": secret}}})],
         "file.serialize" => {
             let dataset = json!({"password": secret});
             let plain = SERIALIZERS.map(|name| json!({"dataset": dataset, "serializer": name}));
-            let encoded = SERIALIZERS.map(|name| json!({"dataset": dataset, "serializer": name, "encoding": "utf-8"}));
+            let encoded = SERIALIZERS
+                .map(|name| json!({"dataset": dataset, "serializer": name, "encoding": "utf-8"}));
             [plain, encoded].concat()
         }
         // These write no value into a file.

@@ -1,4 +1,5 @@
-//! Our side of a comparison with stock Salt: answers the questions of `jepsen/salt/salt-side`, in its forms.
+//! Our side of a comparison with stock Salt: answers the questions of `jepsen/salt/salt-side`, in
+//! its forms.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saltern_minion::modules::{Context, Invocation};
@@ -7,7 +8,7 @@ use saltern_sls::compile::High;
 use saltern_sls::data::{self, Style, ValueKind, from_json, pairs, to_json};
 use saltern_sls::top::{self, TOP, Wanted};
 use saltern_sls::{BASE, Error};
-use saltern_states::{Engine, Directories, StateSettings};
+use saltern_states::{Directories, Engine, StateSettings};
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::fs;
@@ -24,12 +25,15 @@ pub fn reference(name: &str) -> PathBuf {
 pub fn answer(question: &Value) -> Value {
     let dir = tempfile::tempdir().expect("a directory");
     let tmp = dir.path().to_str().expect("UTF-8");
-    let replaced = |value: &Value, old, new| serde_json::from_str(&value.to_string().replace(old, new)).expect("JSON");
+    let replaced = |value: &Value, old, new| {
+        serde_json::from_str(&value.to_string().replace(old, new)).expect("JSON")
+    };
     let side = Side::new(replaced(question, "{tmp}", tmp), dir.path());
     replaced(&side.answer().unwrap_or_else(refusal), tmp, "{tmp}")
 }
 
-/// Where two answers first differ; `None` if they are equal with the order of their keys, or both refusals.
+/// Where two answers first differ; `None` if they are equal with the order of their keys, or both
+/// refusals.
 pub fn difference(salt: &Value, ours: &Value) -> Option<String> {
     match (salt, ours) {
         _ if is_refusal(salt) && is_refusal(ours) => None,
@@ -40,7 +44,11 @@ pub fn difference(salt: &Value, ours: &Value) -> Option<String> {
             (0..a.len()).find_map(|at| Some(format!("/{at}{}", difference(&a[at], &b[at])?)))
         }
         _ if salt == ours && !salt.is_object() => None,
-        _ => Some(format!("\n    Salt {:.700}\n    ours {:.700}", salt.to_string(), ours.to_string())),
+        _ => Some(format!(
+            "\n    Salt {:.700}\n    ours {:.700}",
+            salt.to_string(),
+            ours.to_string()
+        )),
     }
 }
 
@@ -79,9 +87,11 @@ struct Side {
 impl Side {
     fn new(mut question: Value, dir: &Path) -> Self {
         if let Some(pillar) = question.get("pillar") {
-            question["pillar_files"] = json!({"top.sls": "base: {'*': [data]}", "data.sls": pillar.to_string()});
+            question["pillar_files"] =
+                json!({"top.sls": "base: {'*': [data]}", "data.sls": pillar.to_string()});
         }
-        let grains = serde_json::from_slice(&fs::read(reference("grains.json")).expect("grains")).expect("JSON");
+        let grains = serde_json::from_slice(&fs::read(reference("grains.json")).expect("grains"))
+            .expect("JSON");
         let context = Context {
             id: MinionId::new("web1.example.org").expect("an id"),
             job: None,
@@ -92,7 +102,11 @@ impl Side {
         let settings = StateSettings {
             local: true,
             file_roots: roots(dir.join("files"), &question["files"], &question["roots"]),
-            pillar_roots: roots(dir.join("pillar"), &question["pillar_files"], &question["pillar_roots"]),
+            pillar_roots: roots(
+                dir.join("pillar"),
+                &question["pillar_files"],
+                &question["pillar_roots"],
+            ),
             options: joined(&[&json!({"saltenv": BASE}), &question["options"]]),
             ..StateSettings::default()
         };
@@ -113,31 +127,53 @@ impl Side {
             )
         };
         match text(&question["do"]) {
-            "load" => each("texts", "data", &|item| Ok(plain(&data::load(text(item), true).map_err(said)?))),
+            "load" => each("texts", "data", &|item| {
+                Ok(plain(&data::load(text(item), true).map_err(said)?))
+            }),
             "dump" => each("data", "texts", &|item| {
-                let style = Style::from_options(&joined(&[&question["options"]])).map_err(|error| error.to_string())?;
+                let style = Style::from_options(&joined(&[&question["options"]]))
+                    .map_err(|error| error.to_string())?;
                 Ok(data::dump(&exact(text(item)), style).map_err(said)?.into())
             }),
             "jinja" => each("expressions", "texts", &|item| {
                 let item = text(item);
-                let source =
-                    if item.contains("{{") || item.contains("{%") { item.into() } else { format!("{{{{ {item} }}}}") };
-                Ok(renderer.text(BASE, &source, &from_json(&question["context"], false)).map_err(said)?.into())
+                let source = if item.contains("{{") || item.contains("{%") {
+                    item.into()
+                } else {
+                    format!("{{{{ {item} }}}}")
+                };
+                Ok(renderer
+                    .text(BASE, &source, &from_json(&question["context"], false))
+                    .map_err(said)?
+                    .into())
             }),
             "template" => each("sources", "texts", &|item| {
                 let path = text(item);
                 let name = question["name"].as_str().unwrap_or("/etc/example");
-                let source = renderer.tree().read(BASE, path).map_err(said)?.ok_or("no such file")?;
+                let source =
+                    renderer.tree().read(BASE, path).map_err(said)?.ok_or("no such file")?;
                 let own = json!({"name": name, "source": format!("salt://{path}"), "user": null, "group": null, "mode": null});
-                let names = from_json(&joined(&[&own, &question["defaults"], &question["context"]]).into(), false);
-                Ok(renderer.file(BASE, path, &String::from_utf8_lossy(&source), &names).map_err(said)?.into())
+                let names = from_json(
+                    &joined(&[&own, &question["defaults"], &question["context"]]).into(),
+                    false,
+                );
+                Ok(renderer
+                    .file(BASE, path, &String::from_utf8_lossy(&source), &names)
+                    .map_err(said)?
+                    .into())
             }),
             "render" => each("sls", "data", &|item| {
                 Ok(plain(
-                    &renderer.sls(BASE, text(item), &data::Value::UNDEFINED).map_err(said)?.ok_or("no such SLS")?.data,
+                    &renderer
+                        .sls(BASE, text(item), &data::Value::UNDEFINED)
+                        .map_err(said)?
+                        .ok_or("no such SLS")?
+                        .data,
                 ))
             }),
-            "lowstate" if question["runs"].is_array() => each("runs", "lows", &|names| self.low(list(names))),
+            "lowstate" if question["runs"].is_array() => {
+                each("runs", "lows", &|names| self.low(list(names)))
+            }
             "lowstate" => Ok(json!({"low": self.low(list(&question["sls"]))?})),
             "apply" => self.apply(&engine),
             other => panic!("{other} is no question"),
@@ -148,18 +184,30 @@ impl Side {
         let engine = self.engine();
         let renderer = engine.renderer().map_err(said)?;
         let wanted = match names {
-            [] => top::select(&renderer, TOP, self.settings.options["saltenv"].as_str()).map_err(said)?,
+            [] => top::select(&renderer, TOP, self.settings.options["saltenv"].as_str())
+                .map_err(said)?,
             _ => names
                 .iter()
-                .map(|sls| Wanted { environment: BASE.into(), sls: text(sls).into(), ..Wanted::default() })
+                .map(|sls| Wanted {
+                    environment: BASE.into(),
+                    sls: text(sls).into(),
+                    ..Wanted::default()
+                })
                 .collect(),
         };
         let low = High::gather(&renderer, &wanted).and_then(High::compile);
-        Ok(plain(&low.map_err(|errors| errors.iter().map(Error::to_string).collect::<Vec<_>>().join("\n"))?.show()))
+        Ok(plain(
+            &low.map_err(|errors| {
+                errors.iter().map(Error::to_string).collect::<Vec<_>>().join("\n")
+            })?
+            .show(),
+        ))
     }
 
     fn apply(&self, engine: &Engine) -> Answer {
-        let keywords = joined(&[&json!({"mods": self.question["sls"], "test": self.question["test"] != false})]);
+        let keywords = joined(&[
+            &json!({"mods": self.question["sls"], "test": self.question["test"] != false}),
+        ]);
         let returned = engine
             .call(&Invocation { function: "state.apply".into(), arguments: Vec::new(), keywords })
             .map_err(said)?;
@@ -182,10 +230,13 @@ impl Side {
     }
 }
 
-/// The data of a JSON text. `serde_json` makes floats of the long integers in a list, which the YAML loader keeps.
+/// The data of a JSON text. `serde_json` makes floats of the long integers in a list, which the
+/// YAML loader keeps.
 fn exact(json: &str) -> data::Value {
     let rounded = from_json(&serde_json::from_str(json).expect("JSON"), false);
-    let (ValueKind::Seq, Ok(as_yaml)) = (rounded.kind(), data::load(json, false)) else { return rounded };
+    let (ValueKind::Seq, Ok(as_yaml)) = (rounded.kind(), data::load(json, false)) else {
+        return rounded;
+    };
     let both = rounded.try_iter().expect("a list").zip(as_yaml.try_iter().expect("a list"));
     both.map(|(item, whole)| if whole.is_integer() { whole } else { item }).collect()
 }
@@ -195,20 +246,26 @@ fn roots(dir: PathBuf, files: &Value, more: &Value) -> Directories {
         fs::create_dir_all(dir.join(&path).parent().expect("below the root")).expect("made");
         fs::write(dir.join(path), text(&content)).expect("written");
     }
-    let paths = |paths: &Value| list(paths).iter().map(|path| PathBuf::from(text(path))).collect::<Vec<_>>();
+    let paths = |paths: &Value| {
+        list(paths).iter().map(|path| PathBuf::from(text(path))).collect::<Vec<_>>()
+    };
     let others = joined(&[more]).into_iter().map(|(name, dirs)| (name, paths(&dirs)));
     others.chain([(BASE.into(), [vec![dir], paths(more)].concat())]).collect()
 }
 
 /// Data as the answers have it: `{"<map>": …}` where a key is no text, and so on.
-#[allow(clippy::wildcard_enum_match_arm, reason = "the kinds of values are an open enum of minijinja")]
+#[allow(
+    clippy::wildcard_enum_match_arm,
+    reason = "the kinds of values are an open enum of minijinja"
+)]
 fn plain(value: &data::Value) -> Value {
     let entries = pairs(value);
     match value.kind() {
-        ValueKind::Number => {
-            serde_json::from_str(&data::text(value)).unwrap_or_else(|_| json!({"<float>": data::text(value)}))
+        ValueKind::Number => serde_json::from_str(&data::text(value))
+            .unwrap_or_else(|_| json!({"<float>": data::text(value)})),
+        ValueKind::Bytes => {
+            json!({"<bytes>": BASE64_STANDARD.encode(value.as_bytes().expect("bytes"))})
         }
-        ValueKind::Bytes => json!({"<bytes>": BASE64_STANDARD.encode(value.as_bytes().expect("bytes"))}),
         ValueKind::Seq => value.try_iter().expect("a list").map(|item| plain(&item)).collect(),
         ValueKind::Map if entries.iter().all(|(key, _)| key.as_str().is_some()) => {
             entries.iter().map(|(key, value)| (data::text(key), plain(value))).collect()

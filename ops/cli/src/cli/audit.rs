@@ -21,10 +21,8 @@ const EXIT_BROKEN: u8 = super::EXIT_DATA;
 
 /// What to show.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Examples:\n  saltern audit --action 'key.*' --limit 20\n  saltern audit --refused -o ndjson\n  \
-                        saltern audit --verify"
-)]
+#[command(after_help = "Examples:\n  saltern audit --action 'key.*' --limit 20\n  saltern audit \
+                        --refused -o ndjson\n  saltern audit --verify")]
 pub struct AuditArguments {
     /// Only what this caller did
     #[arg(long, value_name = "NAME")]
@@ -72,8 +70,13 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
     Ok(0)
 }
 
-/// Shows what came in by a master in the time before now, but for jobs: masters, tokens, decisions on keys, settings.
-pub(super) async fn show_via(master: MasterId, since: Duration, session: &mut Session) -> Result<(), CliError> {
+/// Shows what came in by a master in the time before now, but for jobs: masters, tokens, decisions
+/// on keys, settings.
+pub(super) async fn show_via(
+    master: MasterId,
+    since: Duration,
+    session: &mut Session,
+) -> Result<(), CliError> {
     let filters = [("via", master.to_string()), ("within_ms", cast::millis(since).to_string())];
     let mut entries = read(&filters, None, u64::MAX, session).await?;
     entries.retain(|entry| !entry.action.starts_with("job."));
@@ -87,12 +90,14 @@ async fn number_of(master: &str, session: &mut Session) -> Result<MasterId, CliE
     }
     let answer = session.client.get("/v1/cluster/status", "").await?;
     let status: ClusterStatus = session.fresh(answer)?;
-    status.members.iter().find(|member| member.name == master).map(|member| member.id).ok_or_else(|| {
-        CliError::Usage(format!(
-            "there is no master {master:?} (any more): give the number of one that was removed, which `saltern audit \
-             --action cluster.members` shows"
-        ))
-    })
+    status.members.iter().find(|member| member.name == master).map(|member| member.id).ok_or_else(
+        || {
+            CliError::Usage(format!(
+                "there is no master {master:?} (any more): give the number of one that was \
+                 removed, which `saltern audit --action cluster.members` shows"
+            ))
+        },
+    )
 }
 
 /// Up to `limit` entries that pass all filters, newest first.
@@ -118,7 +123,8 @@ async fn read(
     }
 }
 
-/// Reads everything and holds it against the head of the first page: what is added meanwhile is not looked at.
+/// Reads everything and holds it against the head of the first page: what is added meanwhile is not
+/// looked at.
 async fn verify(session: &mut Session) -> Result<u8, CliError> {
     let mut chain = Chain::default();
     let mut after = 0;
@@ -126,7 +132,8 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
     let mut head: Option<AuditHead> = None;
     let verdict = loop {
         let number = after.to_string();
-        let answer = session.client.get("/v1/audit", &query(&[("after", &number), ("limit", PAGE)])).await?;
+        let answer =
+            session.client.get("/v1/audit", &query(&[("after", &number), ("limit", PAGE)])).await?;
         let page: AuditPage = session.fresh(answer)?;
         let head = *head.get_or_insert(page.head);
         let upto = page.entries.iter().take_while(|entry| entry.number <= head.last);
@@ -176,17 +183,27 @@ impl Page for Entries {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["NUMBER", "TIME", "ACTOR", "ROLE", "ACTION", "TARGET", "OUTCOME"]);
+        let mut table =
+            Table::new(&["NUMBER", "TIME", "ACTOR", "ROLE", "ACTION", "TARGET", "OUTCOME"]);
         for AuditEntry { number, time, actor, role, action, target, outcome, .. } in &self.0 {
             let number = number.to_string();
             let role = role.to_string();
-            table.row([number, time.to_string(), actor.clone(), role, action.clone(), target.clone(), outcome.clone()]);
+            table.row([
+                number,
+                time.to_string(),
+                actor.clone(),
+                role,
+                action.clone(),
+                target.clone(),
+                outcome.clone(),
+            ]);
         }
         table
     }
 }
 
-/// What came of reading everything. The hash is what to keep elsewhere: it notices any later change of what was read.
+/// What came of reading everything. The hash is what to keep elsewhere: it notices any later change
+/// of what was read.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct Verdict {
     intact: bool,

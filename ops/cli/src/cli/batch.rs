@@ -25,9 +25,16 @@ pub(crate) fn line(batch: &BatchView) -> String {
         (None, true) => ", paused",
         (None, false) => "",
     };
-    let cooling_down = if batch.cooling_down > 0 { format!(", {} slots cooling down", batch.cooling_down) } else { String::new() };
+    let cooling_down = if batch.cooling_down > 0 {
+        format!(", {} slots cooling down", batch.cooling_down)
+    } else {
+        String::new()
+    };
     let BatchView { policy, slots, running, held, .. } = batch;
-    format!("{} ({slots} at a time): {running} at work, {held} to come{cooling_down}{rest}", policy.size)
+    format!(
+        "{} ({slots} at a time): {running} at work, {held} to come{cooling_down}{rest}",
+        policy.size
+    )
 }
 
 /// A job's state in a list.
@@ -69,16 +76,31 @@ impl Page for Held {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::batch::{BatchSize, BatchPolicy, JobStatus};
+    use saltern_wire::batch::{BatchPolicy, BatchSize, JobStatus};
 
     #[test]
     fn a_line_says_how_far_a_batch_is_and_what_stops_it() {
-        let policy = BatchPolicy { size: BatchSize::Share(1000), wait_ms: 0, failhard: true, slot_timeout_ms: 60_000 };
-        let mut batch = BatchView { policy, slots: 30, held: 270, running: 30, cooling_down: 0, status: JobStatus::default() };
+        let policy = BatchPolicy {
+            size: BatchSize::Share(1000),
+            wait_ms: 0,
+            failhard: true,
+            slot_timeout_ms: 60_000,
+        };
+        let mut batch = BatchView {
+            policy,
+            slots: 30,
+            held: 270,
+            running: 30,
+            cooling_down: 0,
+            status: JobStatus::default(),
+        };
         assert_eq!(line(&batch), "10% (30 at a time): 30 at work, 270 to come");
         batch.status.paused = true;
         batch.cooling_down = 2;
-        assert_eq!(line(&batch), "10% (30 at a time): 30 at work, 270 to come, 2 slots cooling down, paused");
+        assert_eq!(
+            line(&batch),
+            "10% (30 at a time): 30 at work, 270 to come, 2 slots cooling down, paused"
+        );
         batch.status.end_reason = Some(EndReason::Failhard);
         assert!(line(&batch).ends_with("ended: a minion failed"));
     }

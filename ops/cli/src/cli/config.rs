@@ -35,10 +35,14 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
             match name {
                 None => session.screen.show(&Shown(settings))?,
                 Some(name) => match settings.get(&name) {
-                    Some(value) => session.screen.show(&Shown(Map::from_iter([(name, value.clone())])))?,
+                    Some(value) => {
+                        session.screen.show(&Shown(Map::from_iter([(name, value.clone())])))?
+                    }
                     None => {
                         let known = settings.keys().cloned().collect::<Vec<_>>().join(", ");
-                        session.screen.error(&format!("there is no setting {name:?}; there are {known}"))?;
+                        session
+                            .screen
+                            .error(&format!("there is no setting {name:?}; there are {known}"))?;
                         return Ok(EXIT_USAGE);
                     }
                 },

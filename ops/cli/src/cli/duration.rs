@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
-/// Longest span: longer than any queue needs, short enough that nothing overflows when it is added to a date.
+/// Longest span: longer than any queue needs, short enough that nothing overflows when it is added
+/// to a date.
 const DAYS_MAX: u64 = 366;
 
 /// Why a text is no span.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// No number and unit.
-    #[error("{0:?} is not a span of time: write a number and ms, s, m, h, d or w, for example 90s or 7d")]
+    #[error(
+        "{0:?} is not a span of time: write a number and ms, s, m, h, d or w, \
+         for example 90s or 7d"
+    )]
     Form(String),
     /// Too long.
     #[error("{0:?} is longer than {DAYS_MAX} days")]
@@ -35,7 +39,9 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     }
     let milliseconds = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
     match milliseconds {
-        Some(milliseconds) if milliseconds <= DAYS_MAX * 86_400_000 => Ok(Duration::from_millis(milliseconds)),
+        Some(milliseconds) if milliseconds <= DAYS_MAX * 86_400_000 => {
+            Ok(Duration::from_millis(milliseconds))
+        }
         _ => Err(DurationError::Long(text.into())),
     }
 }

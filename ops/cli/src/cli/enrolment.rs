@@ -1,4 +1,5 @@
-//! `saltern enrolment`: secrets with which new minions get their keys accepted. The secrets stay on this machine.
+//! `saltern enrolment`: secrets with which new minions get their keys accepted. The secrets stay on
+//! this machine.
 
 use super::duration::parse as parse_duration;
 use super::{CliError, Session};
@@ -7,7 +8,9 @@ use crate::output::{Page, document};
 use saltern_wire::Value;
 use saltern_wire::access::TokenId;
 use saltern_wire::cast;
-use saltern_wire::enrolment::{Enrolment, EnrolmentRequest, SECRETS_PER_REQUEST_MAX, Secret, id_of};
+use saltern_wire::enrolment::{
+    Enrolment, EnrolmentRequest, SECRETS_PER_REQUEST_MAX, Secret, id_of,
+};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,7 +33,8 @@ pub enum EnrolmentCommand {
         ttl: Duration,
     },
     /// Accept minions that list a grain under autosign_grains and have one of these values
-    #[command(after_help = "Example:\n  saltern enrolment autosign 'web-*' uuid /etc/salt/autosign_grains/uuid")]
+    #[command(after_help = "Example:\n  saltern enrolment autosign 'web-*' uuid \
+                            /etc/salt/autosign_grains/uuid")]
     Autosign {
         /// A glob of the ids that it lets in
         minions: String,
@@ -67,20 +71,29 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
             session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
             session.screen.show(&Token(token))?;
             session.screen.note(
-                "It is shown once. Give it to the minion as enrolment_token, or SALTERN_MINION_ENROLMENT_TOKEN.",
+                "It is shown once. Give it to the minion as enrolment_token, \
+                 or SALTERN_MINION_ENROLMENT_TOKEN.",
             )?;
         }
         EnrolmentCommand::Autosign { minions, grain, file, uses, ttl } => {
-            let keys: Vec<_> =
-                values_in(&file)?.iter().map(|value| Secret::of_grain(&grain, value).public_key()).collect();
-            let terms =
-                EnrolmentRequest { keys: Vec::new(), grain: Some(grain), minions, uses, ttl_ms: ttl.map(cast::millis) };
+            let keys: Vec<_> = values_in(&file)?
+                .iter()
+                .map(|value| Secret::of_grain(&grain, value).public_key())
+                .collect();
+            let terms = EnrolmentRequest {
+                keys: Vec::new(),
+                grain: Some(grain),
+                minions,
+                uses,
+                ttl_ms: ttl.map(cast::millis),
+            };
             for some in keys.chunks(SECRETS_PER_REQUEST_MAX) {
                 let request = EnrolmentRequest { keys: some.into(), ..terms.clone() };
                 session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
             }
             let all = list(session).await?.0;
-            let in_order_of_file = keys.iter().filter_map(|key| all.iter().find(|held| held.key == *key));
+            let in_order_of_file =
+                keys.iter().filter_map(|key| all.iter().find(|held| held.key == *key));
             session.screen.show(&Enrolments(in_order_of_file.cloned().collect()))?;
         }
         EnrolmentCommand::List => {
@@ -103,9 +116,14 @@ async fn list(session: &mut Session) -> Result<Enrolments, CliError> {
 fn values_in(file: &Path) -> Result<Vec<String>, CliError> {
     let refuse = |cause: String| CliError::Input { path: file.into(), cause };
     let text = std::fs::read_to_string(file).map_err(|error| refuse(error.to_string()))?;
-    let values = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let values =
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let values: Vec<String> = values.map(str::to_owned).collect();
-    if values.is_empty() { Err(refuse("it has no values: write one a line".into())) } else { Ok(values) }
+    if values.is_empty() {
+        Err(refuse("it has no values: write one a line".into()))
+    } else {
+        Ok(values)
+    }
 }
 
 /// A token that was made: on stdout alone, so that it can be piped.

@@ -1,9 +1,10 @@
 //! `saltern event watch`: what happens, as it happens, from whichever master tells it.
 //!
-//! A stream that breaks is taken up at the next master, behind the last event that was seen: events of the log have a place in
-//! one order that all masters share, and are shown once and without a hole. Where a master no longer holds what followed, the
-//! others are asked first; if none does, the event `salt/gap` says what is missing. What is in no log (presence) may come twice
-//! or be missed.
+//! A stream that breaks is taken up at the next master, behind the last event that was seen: events
+//! of the log have a place in one order that all masters share, and are shown once and without a
+//! hole. Where a master no longer holds what followed, the others are asked first; if none does,
+//! the event `salt/gap` says what is missing. What is in no log (presence) may come twice or be
+//! missed.
 
 use super::{CliError, EXIT_UNREACHABLE, Session};
 use crate::ending::asked_to_end;
@@ -20,8 +21,8 @@ use tokio::time::sleep;
 /// Pause before a stream is opened again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often every server may be unreachable in a row before the command gives up: about half a minute of a whole cluster
-/// being away.
+/// How often every server may be unreachable in a row before the command gives up: about half a
+/// minute of a whole cluster being away.
 const ATTEMPTS_MAX: u32 = 60;
 
 /// What a master says that no longer holds what followed an event.
@@ -31,8 +32,10 @@ const GAP: &str = "salt/gap";
 #[derive(Debug, clap::Subcommand)]
 pub enum EventCommand {
     /// Print events until Ctrl-C
-    #[command(after_help = "Examples:\n  saltern event watch --tag 'salt/job/*/ret/*' -o ndjson\n  \
-                            saltern event watch --from 4711.0")]
+    #[command(
+        after_help = "Examples:\n  saltern event watch --tag 'salt/job/*/ret/*' -o ndjson\n  \
+                            saltern event watch --from 4711.0"
+    )]
     Watch {
         /// Begin behind this event, for example 4711.0: the id that the last one had
         #[arg(long, value_name = "ID")]
@@ -82,7 +85,8 @@ impl Watch {
                     }
                     None
                 }
-                // A master that is behind the last event catches up, or another one is asked meanwhile.
+                // A master that is behind the last event catches up, or another one is asked
+                // meanwhile.
                 Err(ClientError::Refused { failure }) if opened && is_passing(failure.code) => {
                     failed += 1;
                     if failed == ATTEMPTS_MAX {
@@ -113,7 +117,9 @@ impl Watch {
                         // Every master would send the same: it is passed over.
                         Err(error) => {
                             let id = event.id.as_deref().unwrap_or("without an id");
-                            session.screen.warn(&format!("passed over event {id}, which cannot be read: {error}"))?;
+                            session.screen.warn(&format!(
+                                "passed over event {id}, which cannot be read: {error}"
+                            ))?;
                             self.from = event.id.or(self.from.take());
                         }
                     }
@@ -121,8 +127,11 @@ impl Watch {
             };
             if let Some(cause) = broken {
                 let server = session.client.server();
-                let behind = self.from.as_ref().map_or_else(String::new, |id| format!(" behind event {id}"));
-                session.screen.warn(&format!("{server}: {cause}; going on at the next master{behind}"))?;
+                let behind =
+                    self.from.as_ref().map_or_else(String::new, |id| format!(" behind event {id}"));
+                session
+                    .screen
+                    .warn(&format!("{server}: {cause}; going on at the next master{behind}"))?;
                 session.client.move_on();
             }
             sleep(RECONNECT_PAUSE).await;
@@ -154,7 +163,10 @@ impl Watch {
 /// Whether the same master, or another one, may do it in a moment.
 fn is_passing(code: ApiErrorCode) -> bool {
     match code {
-        ApiErrorCode::NoQuorum | ApiErrorCode::Busy | ApiErrorCode::Unknown | ApiErrorCode::Internal => true,
+        ApiErrorCode::NoQuorum
+        | ApiErrorCode::Busy
+        | ApiErrorCode::Unknown
+        | ApiErrorCode::Internal => true,
         ApiErrorCode::Invalid
         | ApiErrorCode::NotFound
         | ApiErrorCode::NoMatch
@@ -168,7 +180,11 @@ fn is_passing(code: ApiErrorCode) -> bool {
 fn text(event: &Event, format: Format) -> String {
     match format {
         Format::Nested | Format::Table => {
-            format!("{}\t{}\n", style::paint(KEY, &style::clean(&event.tag)), style::clean(&data(event).to_string()))
+            format!(
+                "{}\t{}\n",
+                style::paint(KEY, &style::clean(&event.tag)),
+                style::clean(&data(event).to_string())
+            )
         }
         Format::Json => json_format::text(&document(event)),
         Format::Yaml => format!("---\n{}", yaml::text(&document(event))),
@@ -205,15 +221,17 @@ mod tests {
     fn events_of_the_log_are_shown_once() {
         let mut watch = Watch { tag: Glob::new("*"), left: None, last: None, from: None };
         let told = [(5, 0), (5, 1), (5, 0), (6, 0), (5, 2), (0, 0), (0, 0), (7, 0)];
-        let new: Vec<bool> = told.iter().map(|(entry, place)| watch.is_new(&event(*entry, *place, "a"))).collect();
+        let new: Vec<bool> =
+            told.iter().map(|(entry, place)| watch.is_new(&event(*entry, *place, "a"))).collect();
         assert_eq!(new, [true, true, false, true, false, true, true, true]);
     }
 
     #[test]
     fn an_event_reads_as_salts() {
-        let shown = style::plain(&text(&event(5, 0, "salt/job/20261123000630290128/new"), Format::Nested));
-        let expect = "salt/job/20261123000630290128/new\t\
-                      {\"jid\":\"20261123000630290128\",\"_stamp\":\"2026-11-23T00:06:30.290718Z\"}\n";
+        let shown =
+            style::plain(&text(&event(5, 0, "salt/job/20261123000630290128/new"), Format::Nested));
+        let expect = "salt/job/20261123000630290128/new\t{\"jid\":\"20261123000630290128\",\"\
+                      _stamp\":\"2026-11-23T00:06:30.290718Z\"}\n";
         assert_eq!(shown, expect);
     }
 }

@@ -7,8 +7,8 @@
 //!          ─▶ Interrupted   Ctrl-C or SIGTERM
 //! ```
 //!
-//! **Invariant.** The timeout restarts with every return. While a batch has turns to come it is a day: the next return may be
-//! a turn away, and the job goes on without this client.
+//! **Invariant.** The timeout restarts with every return. While a batch has turns to come it is a
+//! day: the next return may be a turn away, and the job goes on without this client.
 
 use super::progress::{self, RunProgress};
 use super::tally::{Step, Tally};
@@ -21,7 +21,8 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
-/// Pause before a stream is opened again: a master that ends streams at once must not be asked in a tight loop.
+/// Pause before a stream is opened again: a master that ends streams at once must not be asked in a
+/// tight loop.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Longest patience, in seconds: a day.
@@ -66,7 +67,8 @@ impl Follow {
         }
     }
 
-    /// Tells how far state runs have come while no return arrives, and waits for as long as a connected minion runs one.
+    /// Tells how far state runs have come while no return arrives, and waits for as long as a
+    /// connected minion runs one.
     pub fn show_progress(&mut self) {
         self.progress = Some(RunProgress::default());
     }
@@ -77,7 +79,11 @@ impl Follow {
     }
 
     /// What comes next; the tally has taken it in.
-    pub async fn next(&mut self, tally: &mut Tally, session: &mut Session) -> Result<Happened, CliError> {
+    pub async fn next(
+        &mut self,
+        tally: &mut Tally,
+        session: &mut Session,
+    ) -> Result<Happened, CliError> {
         let Self { path, events, quiet, interrupt, broke, .. } = self;
         if *broke {
             tokio::select! {
@@ -97,7 +103,12 @@ impl Follow {
                 };
                 match opened {
                     Ok(stream) => events.insert(stream),
-                    Err(error) if matches!(error.refusal(), Some(ApiErrorCode::Denied | ApiErrorCode::Forbidden)) => {
+                    Err(error)
+                        if matches!(
+                            error.refusal(),
+                            Some(ApiErrorCode::Denied | ApiErrorCode::Forbidden)
+                        ) =>
+                    {
                         return Err(error);
                     }
                     Err(error) => return Ok(self.broken(error.to_string(), session)),
@@ -145,7 +156,11 @@ impl Follow {
             Step::Returned(_) if !tally.has_turns_to_come() => self.wait_on(),
             Step::Batch(batch) => {
                 let goes_on = batch.held > 0 && !batch.status.paused;
-                self.quiet = Box::pin(sleep(if goes_on { Duration::from_secs(PATIENCE_S_MAX) } else { self.patience }));
+                self.quiet = Box::pin(sleep(if goes_on {
+                    Duration::from_secs(PATIENCE_S_MAX)
+                } else {
+                    self.patience
+                }));
             }
             Step::Returned(_) | Step::GivenUp(_) | Step::Nothing | Step::Done => {}
         }

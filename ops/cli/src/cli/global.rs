@@ -52,7 +52,8 @@ pub struct Global {
     /// Read only what a majority confirms to be current; without a quorum that fails (exit 75)
     #[arg(long, global = true)]
     pub consistent: bool,
-    /// Show how current an answer is: json and yaml are wrapped in the API's metadata, the rest gets a line on stderr
+    /// Show how current an answer is: json and yaml are wrapped in the API's metadata, the rest
+    /// gets a line on stderr
     #[arg(long, global = true)]
     pub as_of: bool,
     /// Repeat a read-only command until Ctrl-C, at this interval (2 s by default)
@@ -93,7 +94,8 @@ impl Global {
     pub fn servers(&self) -> Result<Vec<Server>, CliError> {
         let count = self.addresses().count();
         if !(1..=SERVERS_MAX).contains(&count) {
-            let message = format!("{count} servers are named; name 1 to {SERVERS_MAX} with --server");
+            let message =
+                format!("{count} servers are named; name 1 to {SERVERS_MAX} with --server");
             return Err(CliError::Usage(message));
         }
         // The token is read once: its file may be a pipe.
@@ -102,28 +104,36 @@ impl Global {
         let mut servers = Vec::with_capacity(count);
         for address in self.addresses() {
             servers.push(match address {
-                ServerAddress::Unix(path) => {
-                    Server::UnixWith { path: path.clone(), token: token.clone(), authorities: self.authorities()? }
-                }
+                ServerAddress::Unix(path) => Server::UnixWith {
+                    path: path.clone(),
+                    token: token.clone(),
+                    authorities: self.authorities()?,
+                },
                 ServerAddress::Https(address) => {
                     let tls = match &https {
                         Some(known) => known,
                         None => https.insert(Arc::new(self.tls()?)),
                     };
-                    Server::Https { address: address.clone(), tls: tls.clone(), token: token.clone() }
+                    Server::Https {
+                        address: address.clone(),
+                        tls: tls.clone(),
+                        token: token.clone(),
+                    }
                 }
             });
         }
         Ok(servers)
     }
 
-    /// What may help a caller who was denied: the kernel vouches for callers of a socket, a token for those over https.
+    /// What may help a caller who was denied: the kernel vouches for callers of a socket, a token
+    /// for those over https.
     pub fn advice_when_denied(&self) -> &'static str {
         if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
             "Over https a token proves who asks: --token-file FILE, or the variable SALTERN_TOKEN."
         } else {
-            "On the unix socket, root and the user that the master runs as may ask. A token counts instead of the user: check \
-             --token-file, SALTERN_TOKEN_FILE and SALTERN_TOKEN."
+            "On the unix socket, root and the user that the master runs as may ask. \
+             A token counts instead of the user: check --token-file, \
+             SALTERN_TOKEN_FILE and SALTERN_TOKEN."
         }
     }
 
@@ -154,17 +164,24 @@ impl Global {
         if let Some(path) = &self.token_file {
             return token_from(path).map(Some);
         }
-        let Some(text) = std::env::var_os("SALTERN_TOKEN").filter(|text| !text.is_empty()) else { return Ok(None) };
+        let Some(text) = std::env::var_os("SALTERN_TOKEN").filter(|text| !text.is_empty()) else {
+            return Ok(None);
+        };
         match text.to_str().and_then(Token::new) {
             Some(token) => Ok(Some(token)),
-            None => Err(CliError::Usage("SALTERN_TOKEN holds no token: one word of visible ASCII".into())),
+            None => Err(CliError::Usage(
+                "SALTERN_TOKEN holds no token: one word of visible ASCII".into(),
+            )),
         }
     }
 }
 
 fn token_from(path: &Path) -> Result<Token, CliError> {
     let refuse = |cause: &dyn std::fmt::Display| {
-        CliError::Usage(format!("token file {}: {cause}; it holds one word of visible ASCII", path.display()))
+        CliError::Usage(format!(
+            "token file {}: {cause}; it holds one word of visible ASCII",
+            path.display()
+        ))
     };
     let length = std::fs::metadata(path).map_err(|error| refuse(&error))?.len();
     if length > TOKEN_BYTES_MAX {

@@ -6,13 +6,22 @@ use crate::output::style::{self, HEAD, KEY};
 use crate::output::table::Table;
 use crate::output::{Page, document};
 use saltern_client::query;
-use saltern_wire::api::{ApiErrorCode, JobHistory, HistoryStepKind};
+use saltern_wire::api::{ApiErrorCode, HistoryStepKind, JobHistory};
 use saltern_wire::{JobId, MinionId, Value};
 
 /// Asks for the history and shows it.
-pub(super) async fn run(jid: JobId, minion: &MinionId, session: &mut Session) -> Result<u8, CliError> {
+pub(super) async fn run(
+    jid: JobId,
+    minion: &MinionId,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let path = format!("/v1/jobs/{jid}/history");
-    let answer = match session.client.get(&path, &query(&[("minion", minion.as_str())])).await.map_err(CliError::from) {
+    let answer = match session
+        .client
+        .get(&path, &query(&[("minion", minion.as_str())]))
+        .await
+        .map_err(CliError::from)
+    {
         Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
             session.screen.error(&error.to_string())?;
             return Ok(EXIT_NO_MATCH);
@@ -43,7 +52,9 @@ impl Page for HistoryPage {
         for step in steps {
             // What is so now has no time; what is past and was not noted has none either.
             let now = matches!(step.step, HistoryStepKind::Presence | HistoryStepKind::Delivery);
-            let at = step.at.map_or_else(|| if now { "now" } else { "" }.to_owned(), |at| at.to_string());
+            let at = step
+                .at
+                .map_or_else(|| if now { "now" } else { "" }.to_owned(), |at| at.to_string());
             let word = style::paint(KEY, &format!("{:9}", step.step.as_str()));
             out += &format!("    {at:27}  {word}  {}\n", style::clean(&step.text));
         }

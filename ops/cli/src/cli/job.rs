@@ -18,7 +18,8 @@ use serde_json::json;
 pub enum JobCommand {
     /// List jobs, newest first
     #[command(
-        after_help = "Examples:\n  saltern job list --limit 20 -o table\n  saltern job list --minion web-2 --since 12h"
+        after_help = "Examples:\n  saltern job list --limit 20 -o table\n  saltern job list \
+                            --minion web-2 --since 12h"
     )]
     List {
         /// How many at most
@@ -71,7 +72,10 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
             list(lookup::jobs(&filter, |_| true, limit as usize, session).await?, session)
         }
         JobCommand::Active => {
-            let answer = session.client.get("/v1/jobs", &query(&[("active", "true"), ("limit", "1000")])).await?;
+            let answer = session
+                .client
+                .get("/v1/jobs", &query(&[("active", "true"), ("limit", "1000")]))
+                .await?;
             list(session.fresh(answer)?, session)
         }
         JobCommand::Show { jid } => {
@@ -189,7 +193,9 @@ impl Page for Listed {
     }
 
     fn nested(&self) -> String {
-        let entry = |job: &JobSummary| nested::entry(&job.jid.to_string(), &headings(job).into(), nested::SALT);
+        let entry = |job: &JobSummary| {
+            nested::entry(&job.jid.to_string(), &headings(job).into(), nested::SALT)
+        };
         self.0.jobs.iter().map(entry).collect()
     }
 
@@ -227,7 +233,12 @@ impl Page for Shown {
                 "state": progress_word(view.state), "master": view.master, "duration_ms": view.duration_ms,
             })
         };
-        let results: Map = self.0.returns.iter().map(|(minion, view)| (minion.to_string(), result(view))).collect();
+        let results: Map = self
+            .0
+            .returns
+            .iter()
+            .map(|(minion, view)| (minion.to_string(), result(view)))
+            .collect();
         let missing: Map = self
             .0
             .missing
@@ -296,7 +307,11 @@ impl Page for Why {
     fn table(&self) -> Table {
         let mut table = Table::new(&["MINION", "STATE", "REASON"]);
         for missing in &self.0 {
-            table.row([missing.minion.to_string(), progress_word(missing.state).into(), missing.reason.clone()]);
+            table.row([
+                missing.minion.to_string(),
+                progress_word(missing.state).into(),
+                missing.reason.clone(),
+            ]);
         }
         table
     }
@@ -314,12 +329,15 @@ impl Page for Killing {
 
     fn nested(&self) -> String {
         let Killed { killed, not_started: spared, jid, targeted } = &self.0;
-        let minions = |count: usize| format!("{count} {}", if count == 1 { "minion" } else { "minions" });
+        let minions =
+            |count: usize| format!("{count} {}", if count == 1 { "minion" } else { "minions" });
         let shown = style::paint(KEY, &killed.to_string());
         let mut text = String::new();
         if *spared > 0 {
             let spared = minions(cast::saturating::<usize>(*spared));
-            text.push_str(&format!("{spared} that had not accepted {shown} will not be given it.\n"));
+            text.push_str(&format!(
+                "{spared} that had not accepted {shown} will not be given it.\n"
+            ));
         }
         match jid {
             Some(jid) => text.push_str(&format!(
@@ -418,11 +436,15 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
         };
         let shown = style::plain(&text(&Shown(job), Format::Nested));
         for part in [
-            "    Missing:\n        ----------\n        web-b:\n            disconnected\n    Missing-by:\n        2/3 masters\n",
+            "    Missing:\n        ----------\n        web-b:\n            disconnected\n    \
+             Missing-by:\n        2/3 masters\n",
             "            return:\n                True\n",
         ] {
             assert!(shown.contains(part), "{shown}");
         }
-        assert_eq!(style::plain(&text(&Why(vec![missing]), Format::Nested)), "web-b:\n    waiting: disconnected\n");
+        assert_eq!(
+            style::plain(&text(&Why(vec![missing]), Format::Nested)),
+            "web-b:\n    waiting: disconnected\n"
+        );
     }
 }

@@ -25,7 +25,8 @@ pub enum KeyCommand {
     #[command(after_help = "Example:\n  saltern key show 'web-*'")]
     Show(Selection),
     /// Let minions work
-    #[command(after_help = "Examples:\n  saltern key accept web-a\n  saltern key accept --fingerprint 4f1c09aa")]
+    #[command(after_help = "Examples:\n  saltern key accept web-a\n  saltern key accept \
+                            --fingerprint 4f1c09aa")]
     Accept {
         #[command(flatten)]
         selection: Selection,
@@ -91,8 +92,8 @@ pub struct Selection {
     /// Every key
     #[arg(long, conflicts_with_all = ["glob", "fingerprint"])]
     all: bool,
-    /// The key with this fingerprint, or the only one that begins with these (at least 8) digits; among those of one id, if an id
-    /// is given too
+    /// The key with this fingerprint, or the only one that begins with these (at least 8) digits;
+    /// among those of one id, if an id is given too
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
 }
@@ -102,7 +103,9 @@ impl Selection {
         Ok(match (&self.glob, self.digits()) {
             (Some(id), Some(fingerprint)) => {
                 let minion = id.parse::<MinionId>().map_err(|error| {
-                    CliError::Usage(format!("{error}: with --fingerprint, give the id of one minion"))
+                    CliError::Usage(format!(
+                        "{error}: with --fingerprint, give the id of one minion"
+                    ))
                 })?;
                 KeySelection::Key { minion, fingerprint }
             }
@@ -166,7 +169,9 @@ impl Decision {
     /// Which keys it takes.
     fn takes(self, include_decided: bool) -> &'static str {
         match (self, include_decided) {
-            (Self::Accept | Self::Reject, false) => "unaccepted keys; --include-decided takes decided ones too",
+            (Self::Accept | Self::Reject, false) => {
+                "unaccepted keys; --include-decided takes decided ones too"
+            }
             (Self::Accept, true) => "unaccepted, rejected or denied keys",
             (Self::Reject, true) => "unaccepted, accepted or denied keys",
             (Self::Delete, _) => "keys",
@@ -189,7 +194,9 @@ pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliEr
             let found = !keys.is_empty();
             session.screen.show(&KeyDetails(keys))?;
             if !found {
-                session.screen.error(&format!("The {} does not match any keys.", selection.shown()))?;
+                session
+                    .screen
+                    .error(&format!("The {} does not match any keys.", selection.shown()))?;
             }
             Ok(if found { 0 } else { EXIT_NO_MATCH })
         }
@@ -212,7 +219,12 @@ async fn all(session: &mut Session) -> Result<Vec<KeyView>, CliError> {
     session.fresh(answer)
 }
 
-fn confirm(decision: Decision, selection: &Selection, yes: bool, session: &mut Session) -> Result<(), CliError> {
+fn confirm(
+    decision: Decision,
+    selection: &Selection,
+    yes: bool,
+    session: &mut Session,
+) -> Result<(), CliError> {
     if yes || !selection.is_everything() {
         return Ok(());
     }
@@ -238,7 +250,8 @@ async fn decide(
     let changes: KeyChanges = session.fresh(answer)?;
     for minion in &changes.contested {
         session.screen.warn(&format!(
-            "{minion} has several keys and was left out: look at them with `saltern key show {minion}`"
+            "{minion} has several keys and was left out: look at them with `saltern key show \
+             {minion}`"
         ))?;
     }
     let changed = !changes.changed.is_empty();
@@ -290,7 +303,8 @@ impl Page for KeyList {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["MINION", "STATE", "FINGERPRINT", "SUBMITTED", "DECIDED", "BY"]);
+        let mut table =
+            Table::new(&["MINION", "STATE", "FINGERPRINT", "SUBMITTED", "DECIDED", "BY"]);
         for key in &self.keys {
             table.row([
                 key.minion.to_string(),
@@ -350,7 +364,11 @@ impl Page for KeyDetails {
     fn table(&self) -> Table {
         let mut table = Table::new(&["MINION", "STATE", "FINGERPRINT"]);
         for key in &self.0 {
-            table.row([key.minion.to_string(), state_word(key.state).into(), key.fingerprint.to_string()]);
+            table.row([
+                key.minion.to_string(),
+                state_word(key.state).into(),
+                key.fingerprint.to_string(),
+            ]);
         }
         table
     }
@@ -373,14 +391,20 @@ impl Page for Decided {
 
     fn nested(&self) -> String {
         let done = self.decision.done();
-        let line = |key: &KeyView| format!("Key for minion {} {done}.\n", style::paint(KEY, key.minion.as_str()));
+        let line = |key: &KeyView| {
+            format!("Key for minion {} {done}.\n", style::paint(KEY, key.minion.as_str()))
+        };
         self.keys.iter().map(line).collect()
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["MINION", "DECISION", "FINGERPRINT"]);
         for key in &self.keys {
-            table.row([key.minion.to_string(), self.decision.done().into(), key.fingerprint.to_string()]);
+            table.row([
+                key.minion.to_string(),
+                self.decision.done().into(),
+                key.fingerprint.to_string(),
+            ]);
         }
         table
     }
@@ -409,21 +433,34 @@ mod tests {
     fn a_list_reads_as_salt_keys() {
         let keys = vec![key("web-a", KeyState::Accepted), key("web-b", KeyState::Accepted)];
         let page = KeyList { keys, only: None };
-        let expect = "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
+        let expect =
+            "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
         assert_eq!(style::plain(&text(&page, Format::Nested)), expect);
 
-        let keys = vec![key("d", KeyState::Denied), key("p", KeyState::Pending), key("r", KeyState::Rejected)];
+        let keys = vec![
+            key("d", KeyState::Denied),
+            key("p", KeyState::Pending),
+            key("r", KeyState::Rejected),
+        ];
         let page = KeyList { keys, only: None };
-        let expect = "\u{1b}[32mAccepted Keys:\u{1b}[0m\n\u{1b}[35mDenied Keys:\u{1b}[0m\n\u{1b}[35md\u{1b}[0m\n\
-                      \u{1b}[31mUnaccepted Keys:\u{1b}[0m\n\u{1b}[31mp\u{1b}[0m\n\
-                      \u{1b}[34mRejected Keys:\u{1b}[0m\n\u{1b}[34mr\u{1b}[0m\n";
+        let expect = "\u{1b}[32mAccepted Keys:\u{1b}[0m\n\
+                      \u{1b}[35mDenied Keys:\u{1b}[0m\n\
+                      \u{1b}[35md\u{1b}[0m\n\
+                      \u{1b}[31mUnaccepted Keys:\u{1b}[0m\n\
+                      \u{1b}[31mp\u{1b}[0m\n\
+                      \u{1b}[34mRejected Keys:\u{1b}[0m\n\
+                      \u{1b}[34mr\u{1b}[0m\n";
         assert_eq!(text(&page, Format::Nested), expect);
         assert_eq!(text(&page, Format::Ndjson).lines().count(), 3);
     }
 
     #[test]
     fn every_key_is_every_key_in_whatever_words() {
-        let selection = |glob: Option<&str>, all| Selection { glob: glob.map(Into::into), all, fingerprint: None };
+        let selection = |glob: Option<&str>, all| Selection {
+            glob: glob.map(Into::into),
+            all,
+            fingerprint: None,
+        };
         assert!(selection(None, true).is_everything());
         assert!(selection(Some("*"), false).is_everything());
         assert!(selection(Some("**"), false).is_everything());

@@ -1,6 +1,8 @@
-//! What several commands look up: a job with its returns, jobs by what they were, and ids that no minion has.
+//! What several commands look up: a job with its returns, jobs by what they were, and ids that no
+//! minion has.
 //!
-//! What grows with the fleet is read in pages, so that no single answer has to beat the client's deadline.
+//! What grows with the fleet is read in pages, so that no single answer has to beat the client's
+//! deadline.
 
 use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session, duration};
@@ -40,11 +42,14 @@ pub struct JobFilter {
     pub until: Option<LogicalTime>,
 }
 
-/// Reads a moment: a span before now, ISO 8601, or as Salt prints `StartTime`. Without an offset it is UTC, as jids are.
+/// Reads a moment: a span before now, ISO 8601, or as Salt prints `StartTime`. Without an offset it
+/// is UTC, as jids are.
 pub fn time(text: &str) -> Result<LogicalTime, String> {
     if let Ok(span) = duration::parse(text) {
         let ago = cast::millis(span).saturating_mul(1000);
-        return Ok(LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros().saturating_sub(ago)));
+        return Ok(LogicalTime::from_unix_micros(
+            SystemClock::new().wall_unix_micros().saturating_sub(ago),
+        ));
     }
     let salts = || {
         ["%Y, %b %d %H:%M:%S%.f", "%Y, %b %d %H:%M", "%Y, %b %d"]
@@ -52,11 +57,14 @@ pub fn time(text: &str) -> Result<LogicalTime, String> {
             .find_map(|form| DateTime::strptime(form, text).ok())
     };
     let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok().or_else(salts)?).ok();
-    let micros =
-        text.parse::<jiff::Timestamp>().ok().or_else(in_utc).and_then(|time| u64::try_from(time.as_microsecond()).ok());
-    micros
-        .map(LogicalTime::from_unix_micros)
-        .ok_or_else(|| format!("{text:?} is not a time: write 12h, 2026-11-23 or '2026-11-23 18:00'"))
+    let micros = text
+        .parse::<jiff::Timestamp>()
+        .ok()
+        .or_else(in_utc)
+        .and_then(|time| u64::try_from(time.as_microsecond()).ok());
+    micros.map(LogicalTime::from_unix_micros).ok_or_else(|| {
+        format!("{text:?} is not a time: write 12h, 2026-11-23 or '2026-11-23 18:00'")
+    })
 }
 
 /// The newest `count` jobs that pass `filter`, which the master applies, and are `wanted`.
@@ -77,7 +85,10 @@ pub async fn jobs(
             ("since", filter.since.map(|time| time.unix_micros().to_string())),
             ("until", filter.until.map(|time| time.unix_micros().to_string())),
         ];
-        let given: Vec<_> = parameters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
+        let given: Vec<_> = parameters
+            .iter()
+            .filter_map(|(name, value)| Some((*name, value.as_deref()?)))
+            .collect();
         let answer = session.client.get("/v1/jobs", &query(&given)).await?;
         let page: JobPage = session.fresh(answer)?;
         found.jobs.extend(page.jobs.into_iter().filter(&wanted));
@@ -108,7 +119,8 @@ pub async fn outline(jid: JobId, session: &mut Session) -> Result<JobView, CliEr
 }
 
 async fn job_page(jid: JobId, after: Ordinal, session: &mut Session) -> Result<JobView, CliError> {
-    let answer = session.client.get(&format!("/v1/jobs/{jid}"), &format!("after={}", after.0)).await?;
+    let answer =
+        session.client.get(&format!("/v1/jobs/{jid}"), &format!("after={}", after.0)).await?;
     session.fresh(answer)
 }
 
@@ -123,10 +135,11 @@ pub async fn catch_up(tally: &mut Tally, session: &mut Session) -> Result<Vec<Mi
 
 /// The ids that `target` lists and that no accepted minion has.
 pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Missing>, CliError> {
-    let unmatched = |is_accepted: &dyn Fn(&MinionId) -> bool| -> Result<Vec<MinionId>, TargetError> {
-        let mut budget = Budget::full();
-        Ok(target.job_matcher(&mut budget)?.unmatched(is_accepted, &mut budget)?)
-    };
+    let unmatched =
+        |is_accepted: &dyn Fn(&MinionId) -> bool| -> Result<Vec<MinionId>, TargetError> {
+            let mut budget = Budget::full();
+            Ok(target.job_matcher(&mut budget)?.unmatched(is_accepted, &mut budget)?)
+        };
     let invalid = |error: TargetError| CliError::Usage(error.to_string());
 
     if unmatched(&|_| false).map_err(invalid)?.is_empty() {
@@ -134,8 +147,11 @@ pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Mis
     }
     let answer = session.client.get("/v1/keys", "").await?;
     let keys: Vec<KeyView> = session.fresh(answer)?;
-    let state =
-        |id: &MinionId| keys.iter().find(|key| key.minion == *id && key.state != KeyState::Denied).map(|key| key.state);
+    let state = |id: &MinionId| {
+        keys.iter()
+            .find(|key| key.minion == *id && key.state != KeyState::Denied)
+            .map(|key| key.state)
+    };
     let ids = unmatched(&|id| state(id) == Some(KeyState::Accepted)).map_err(invalid)?;
     Ok(ids.iter().map(|id| Missing::unmatched(id.clone(), state(id))).collect())
 }
@@ -148,12 +164,13 @@ pub fn report_unmatched(unmatched: &[Missing], session: &mut Session) -> Result<
     Ok(if unmatched.is_empty() { 0 } else { EXIT_MISSING })
 }
 
-/// Names the job when following it failed: an operator who only read the error would run it a second time.
+/// Names the job when following it failed: an operator who only read the error would run it a
+/// second time.
 pub fn name_job(jid: JobId, command: &str, session: &mut Session) {
     // The error that follows says it if the terminal is gone.
-    let _ = session
-        .screen
-        .note(&format!("The job {jid} was submitted and goes on. Do not repeat it; look it up: {command} {jid}"));
+    let _ = session.screen.note(&format!(
+        "The job {jid} was submitted and goes on. Do not repeat it; look it up: {command} {jid}"
+    ));
 }
 
 #[cfg(test)]
@@ -169,7 +186,11 @@ mod tests {
             "2026, Nov 23 00:00",
             "2026, Nov 23 00:00:00.000000",
         ] {
-            assert_eq!(time(text), Ok(LogicalTime::from_unix_micros(1_795_392_000_000_000)), "{text}");
+            assert_eq!(
+                time(text),
+                Ok(LogicalTime::from_unix_micros(1_795_392_000_000_000)),
+                "{text}"
+            );
         }
         assert!(time("2h").expect("a span") < time("1h").expect("a span"));
         assert!(time("last night").is_err_and(|error| error.contains("is not a time")));

@@ -1,8 +1,8 @@
 //! `saltern man DIR`: generates the manual pages from the definitions of the command lines.
 //!
-//! Each program gets one page: `saltern(1)`, and one for each of Salt's names such as `salt-key(1)`.
-//! `clap_mangen` renders the standard sections. It would give each subcommand a page of its own, so
-//! this module lists the subcommands itself.
+//! Each program gets one page: `saltern(1)`, and one for each of Salt's names such as
+//! `salt-key(1)`. `clap_mangen` renders the standard sections. It would give each subcommand a page
+//! of its own, so this module lists the subcommands itself.
 
 use clap::{Arg, Command};
 use clap_mangen::Man;
@@ -72,7 +72,11 @@ fn write_subcommand(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
     let usage = command.clone().render_usage().to_string();
     let words: Vec<&str> = usage.trim_start_matches("Usage:").split_whitespace().collect();
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-    Roff::new().control("SS", []).text([roman(words.join(" "))]).text([roman(about)]).to_writer(out)?;
+    Roff::new()
+        .control("SS", [])
+        .text([roman(words.join(" "))])
+        .text([roman(about)])
+        .to_writer(out)?;
 
     write_own_options(command, out)?;
     if let Some(examples) = command.get_after_help() {
@@ -118,10 +122,19 @@ mod tests {
     #[test]
     fn every_verb_stands_in_the_manual() {
         let text = page(crate::cli::Cli::command()).expect("rendered");
-        for part in [".TH SALTERN 1", "saltern key accept", "saltern job why", "\\-\\-consistent", "Exit codes"] {
+        for part in [
+            ".TH SALTERN 1",
+            "saltern key accept",
+            "saltern job why",
+            "\\-\\-consistent",
+            "Exit codes",
+        ] {
             assert!(text.contains(part), "no {part:?}");
         }
-        assert!(!text.lines().any(|line| line.starts_with('\'')), "a line would be taken for a command");
+        assert!(
+            !text.lines().any(|line| line.starts_with('\'')),
+            "a line would be taken for a command"
+        );
         for salt_command in SaltCommand::ALL {
             let text = page(salt_command.command()).expect("rendered");
             let name = salt_command.name().replace('-', "\\-");

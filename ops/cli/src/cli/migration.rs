@@ -1,4 +1,5 @@
-//! `saltern assess` and `saltern state test`. They ask no master: `saltern-minion`, which has the state engine, does the work.
+//! `saltern assess` and `saltern state test`. They ask no master: `saltern-minion`, which has the
+//! state engine, does the work.
 
 use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, clean, paint};
@@ -26,13 +27,15 @@ pub struct AssessArguments {
     file_root: Vec<PathBuf>,
     #[command(flatten)]
     site: Site,
-    /// The minions to render for: what Salt's `grains.items --static --out=json` prints [default: this machine]
+    /// The minions to render for: what Salt's `grains.items --static --out=json` prints [default:
+    /// this machine]
     #[arg(long, value_name = "FILE")]
     grains: Option<PathBuf>,
     /// The environment that the directories are, where the top file has others than base
     #[arg(long, value_name = "NAME")]
     saltenv: Option<String>,
-    /// Have stock Salt render each SLS too. Runs the tree's Python, and the commands in its templates, on this machine
+    /// Have stock Salt render each SLS too. Runs the tree's Python, and the commands in its
+    /// templates, on this machine
     #[arg(long)]
     against_salt: bool,
 }
@@ -75,7 +78,8 @@ pub struct Site {
     /// A directory of the pillar tree; may be repeated
     #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
-    /// A minion's configuration, for salt_python, nodegroups and the like [default: that of this machine]
+    /// A minion's configuration, for salt_python, nodegroups and the like [default: that of this
+    /// machine]
     #[arg(long, value_name = "FILE")]
     minion_config: Option<PathBuf>,
 }
@@ -116,7 +120,9 @@ pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, Cli
         Err(code) => return Ok(code),
     };
     if cases.0.is_empty() {
-        screen.error("the tree has no test: put NAME.test.yaml beside NAME.sls, or see --file-root")?;
+        screen.error(
+            "the tree has no test: put NAME.test.yaml beside NAME.sls, or see --file-root",
+        )?;
         return Ok(EXIT_NO_MATCH);
     }
     screen.show(&cases)?;
@@ -138,11 +144,15 @@ impl Site {
     fn command(&self, task: &str, file_root: &[PathBuf]) -> Result<Command, CliError> {
         let mut command = Command::new(minion_program());
         command.args(["tree", task]).stdin(Stdio::null()).stdout(Stdio::piped());
-        command.args(self.minion_config.iter().flat_map(|path| ["--config".as_ref(), path.as_os_str()]));
+        command.args(
+            self.minion_config.iter().flat_map(|path| ["--config".as_ref(), path.as_os_str()]),
+        );
         for (flag, dirs) in [("--file-root", file_root), ("--pillar-root", &self.pillar_root)] {
             for path in dirs {
-                std::fs::read_dir(path)
-                    .map_err(|error| CliError::Input { path: path.clone(), cause: error.to_string() })?;
+                std::fs::read_dir(path).map_err(|error| CliError::Input {
+                    path: path.clone(),
+                    cause: error.to_string(),
+                })?;
                 command.arg(flag).arg(path);
             }
         }
@@ -156,9 +166,15 @@ async fn answer<T: DeserializeOwned>(mut command: Command) -> Result<Result<T, u
         path: minion_program(),
         cause: format!("{error}; this needs the package saltern-minion, in the same version"),
     };
-    let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|error| unusable(&error))?;
+    let output = async { command.spawn()?.wait_with_output().await }
+        .await
+        .map_err(|error| unusable(&error))?;
     if !output.status.success() {
-        return Ok(Err(output.status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(EXIT_INTERNAL)));
+        return Ok(Err(output
+            .status
+            .code()
+            .and_then(|code| u8::try_from(code).ok())
+            .unwrap_or(EXIT_INTERNAL)));
     }
     serde_json::from_slice(&output.stdout).map(Ok).map_err(|error| unusable(&error))
 }
@@ -169,29 +185,46 @@ impl Page for Assessment {
     }
 
     fn nested(&self) -> String {
-        let whom = if let [id] = &self.minions[..] { clean(id) } else { format!("{} minions", self.minions.len()) };
-        let mut text = format!("{} SLS, rendered for {whom}\n\n{}\n", self.sls, paint(HEAD, "Built in"));
+        let whom = if let [id] = &self.minions[..] {
+            clean(id)
+        } else {
+            format!("{} minions", self.minions.len())
+        };
+        let mut text =
+            format!("{} SLS, rendered for {whom}\n\n{}\n", self.sls, paint(HEAD, "Built in"));
         for (function, places) in &self.native {
-            let more = if places.len() > 1 { format!(" and {} more", places.len() - 1) } else { String::new() };
-            text += &format!("  {function:<26} {}{more}\n", clean(places.first().map_or("", String::as_str)));
+            let more = if places.len() > 1 {
+                format!(" and {} more", places.len() - 1)
+            } else {
+                String::new()
+            };
+            text += &format!(
+                "  {function:<26} {}{more}\n",
+                clean(places.first().map_or("", String::as_str))
+            );
         }
         // The gravest stand next to the verdict.
         for findings in self.findings.chunk_by(|a, b| a.kind == b.kind).rev() {
             text += &format!("\n{}\n", paint(HEAD, heading(findings[0].kind)));
-            text.extend(
-                findings
-                    .iter()
-                    .map(|found| clean(&format!("  {}:{}: {}", found.file, found.line, found.message)) + "\n"),
-            );
+            text.extend(findings.iter().map(|found| {
+                clean(&format!("  {}:{}: {}", found.file, found.line, found.message)) + "\n"
+            }));
         }
-        text.extend(self.same_as_salt.map(|same| format!("\nStock Salt gives the same data in {same} renderings.\n")));
+        text.extend(
+            self.same_as_salt
+                .map(|same| format!("\nStock Salt gives the same data in {same} renderings.\n")),
+        );
         format!("{text}\n{}\n", paint(if self.ready { TEXT } else { BAD }, &self.verdict))
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["KIND", "PLACE", "WHAT"]);
         for found in &self.findings {
-            table.row([heading(found.kind).into(), format!("{}:{}", found.file, found.line), found.message.clone()]);
+            table.row([
+                heading(found.kind).into(),
+                format!("{}:{}", found.file, found.line),
+                found.message.clone(),
+            ]);
         }
         table
     }
@@ -222,7 +255,9 @@ fn word(case: &TestCase) -> &'static str {
 
 impl Cases {
     fn junit(&self) -> String {
-        let xml = |text: &str| text.lines().map(|line| escape_xml(&clean(line))).collect::<Vec<_>>().join("&#10;");
+        let xml = |text: &str| {
+            text.lines().map(|line| escape_xml(&clean(line))).collect::<Vec<_>>().join("&#10;")
+        };
         let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n");
         for cases in self.0.chunk_by(|a, b| a.file == b.file) {
             let file = xml(&cases[0].file);
@@ -230,7 +265,8 @@ impl Cases {
             let failures = count(cases, Some(false));
             let skipped = count(cases, None);
             text += &format!(
-                "  <testsuite name=\"{file}\" tests=\"{tests}\" failures=\"{failures}\" skipped=\"{skipped}\">\n"
+                "  <testsuite name=\"{file}\" tests=\"{tests}\" failures=\"{failures}\" \
+                 skipped=\"{skipped}\">\n"
             );
             for case in cases {
                 let body = match case.result {
@@ -238,7 +274,10 @@ impl Cases {
                     Some(false) => format!("<failure message=\"{}\"/>", xml(&case.comment)),
                     None => format!("<skipped message=\"{}\"/>", xml(&case.comment)),
                 };
-                text += &format!("    <testcase classname=\"{file}\" name=\"{}\">{body}</testcase>\n", xml(&case.name));
+                text += &format!(
+                    "    <testcase classname=\"{file}\" name=\"{}\">{body}</testcase>\n",
+                    xml(&case.name)
+                );
             }
             text += "  </testsuite>\n";
         }
@@ -261,7 +300,11 @@ impl Page for Cases {
             text += &format!("{}\n", paint(HEAD, &clean(&cases[0].file)));
             for case in cases {
                 let style = case.result.map_or(WARN, |passed| if passed { TEXT } else { BAD });
-                text += &format!("  {} {}\n", paint(style, &format!("{:<7}", word(case))), clean(&case.name));
+                text += &format!(
+                    "  {} {}\n",
+                    paint(style, &format!("{:<7}", word(case))),
+                    clean(&case.name)
+                );
                 text.extend(
                     case.comment
                         .lines()
@@ -270,14 +313,20 @@ impl Page for Cases {
                 );
             }
         }
-        let [passed, failed, skipped] = [Some(true), Some(false), None].map(|result| count(&self.0, result));
+        let [passed, failed, skipped] =
+            [Some(true), Some(false), None].map(|result| count(&self.0, result));
         format!("{text}\n{passed} passed, {failed} failed, {skipped} skipped\n")
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["FILE", "EXPECTED", "RESULT", "COMMENT"]);
         for case in &self.0 {
-            table.row([case.file.clone(), case.name.clone(), word(case).into(), case.comment.clone()]);
+            table.row([
+                case.file.clone(),
+                case.name.clone(),
+                word(case).into(),
+                case.comment.clone(),
+            ]);
         }
         table
     }

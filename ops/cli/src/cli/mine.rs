@@ -29,13 +29,16 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
     let MineCommand::Get { expression, function, target } = command;
     let target = target.target(expression)?;
     let kind = kind_name(target.kind);
-    let parameters = query(&[("kind", &kind), ("target", &target.expression), ("function", &function)]);
+    let parameters =
+        query(&[("kind", &kind), ("target", &target.expression), ("function", &function)]);
     let answer = session.client.get("/v1/mine", &parameters).await?;
     let entries: Vec<MineEntry> = session.fresh(answer)?;
     let found = !entries.is_empty();
     session.screen.show(&Entries(entries))?;
     if !found {
-        session.screen.note(&format!("No minion that {target} matches has published {function}."))?;
+        session
+            .screen
+            .note(&format!("No minion that {target} matches has published {function}."))?;
     }
     let code = lookup::report_unmatched(&lookup::unmatched(&target, session).await?, session)?;
     Ok(if found { code } else { EXIT_NO_MATCH })
@@ -47,7 +50,11 @@ struct Entries(Vec<MineEntry>);
 impl Page for Entries {
     /// `{minion: value}`, as `mine.get` returns it on a minion.
     fn document(&self) -> Value {
-        self.0.iter().map(|entry| (entry.minion.to_string(), entry.value.clone())).collect::<Map>().into()
+        self.0
+            .iter()
+            .map(|entry| (entry.minion.to_string(), entry.value.clone()))
+            .collect::<Map>()
+            .into()
     }
 
     fn lines(&self) -> Vec<Value> {

@@ -6,11 +6,12 @@
 //!     completion · man · plan · apply · drift · deploy · enrolment
 //! ```
 //!
-//! A noun's file holds its arguments and its verbs; each verb asks through [`Session::client`] and shows through
-//! [`Session::screen`]. What is parsed, decided or laid out is in functions without I/O beside it.
+//! A noun's file holds its arguments and its verbs; each verb asks through [`Session::client`] and
+//! shows through [`Session::screen`]. What is parsed, decided or laid out is in functions without
+//! I/O beside it.
 //!
-//! **Invariant.** The exit code comes from [`CliError::exit_code`] or from the verb, never from clap (whose 2 would mean
-//! "nothing matched").
+//! **Invariant.** The exit code comes from [`CliError::exit_code`] or from the verb, never from
+//! clap (whose 2 would mean "nothing matched").
 
 mod audit;
 pub(crate) mod batch;
@@ -25,6 +26,7 @@ mod event;
 pub(crate) mod files;
 pub(crate) mod follow;
 mod global;
+mod history;
 pub(crate) mod job;
 mod key;
 pub(crate) mod lookup;
@@ -40,7 +42,6 @@ mod schema;
 mod secret;
 mod session;
 mod snapshot;
-mod history;
 pub(crate) mod tally;
 pub(crate) mod target;
 mod token;
@@ -79,7 +80,8 @@ pub const EXIT_INTERNAL: u8 = 70;
 /// Stdout was closed by its reader; what a shell shows for SIGPIPE.
 pub const EXIT_PIPE: u8 = 141;
 
-const EXIT_CODES: &str = "\
+const EXIT_CODES: &str =
+    "\
 Exit codes:
   0   done
   1   a minion failed, or the thing asked for does not exist
@@ -274,13 +276,14 @@ impl CliError {
     }
 }
 
-/// Carries out a command line and gives the process's exit code. `aliases` gives the command lines that this program has under
-/// other names, for the manual.
+/// Carries out a command line and gives the process's exit code. `aliases` gives the command lines
+/// that this program has under other names, for the manual.
 pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dyn Entropy>) -> u8 {
     let mut screen = Screen::standard(cli.global.output, cli.global.color);
     let advice = cli.global.advice_when_denied();
     let end = if cli.global.request_id.is_some() && !cli.command.takes_request_id() {
-        let message = "--request-id repeats a write whose outcome was unknown, and this command sends no such write: leave it out";
+        let message = "--request-id repeats a write whose outcome was unknown, \
+                       and this command sends no such write: leave it out";
         Err(CliError::Usage(message.into()))
     } else if let Command::Asks(command) = cli.command {
         match cli.global.client(entropy) {
@@ -299,13 +302,21 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
             Err(error) => Err(error),
         }
     } else if cli.global.as_of {
-        Err(CliError::Usage("--as-of is for commands that show one answer of a master: leave it out".into()))
+        Err(CliError::Usage(
+            "--as-of is for commands that show one answer of a master: leave it out".into(),
+        ))
     } else if let (Command::Man { dir }, None) = (&cli.command, cli.global.watch) {
-        list_written(manual::write(&[vec![Cli::command()], aliases()].concat(), dir), dir, &mut screen)
+        list_written(
+            manual::write(&[vec![Cli::command()], aliases()].concat(), dir),
+            dir,
+            &mut screen,
+        )
     } else {
         match cli.global.watch {
             None => cli.command.run(&cli.global, &entropy, &mut screen).await,
-            Some(every) => watching::look(cli.command, every, &cli.global, &entropy, &mut screen).await,
+            Some(every) => {
+                watching::look(cli.command, every, &cli.global, &entropy, &mut screen).await
+            }
         }
     };
     end.unwrap_or_else(|error| {
@@ -327,22 +338,35 @@ impl Command {
         let Self::Asks(command) = self else { return false };
 
         // Uploads carry no id: repeating one is harmless.
-        let is_upload = matches!(command, Asking::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update));
+        let is_upload = matches!(
+            command,
+            Asking::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update)
+        );
         let is_read = watching::is_read(command)
             || matches!(
                 command,
-                Asking::Top(_) | Asking::Event(_) | Asking::Pillar(_) | Asking::Secret(secret::SecretCommand::List)
+                Asking::Top(_)
+                    | Asking::Event(_)
+                    | Asking::Pillar(_)
+                    | Asking::Secret(secret::SecretCommand::List)
             );
         !is_upload && !is_read
     }
 
     /// Carries out what needs no session, or one of its own.
-    async fn run(self, global: &Global, entropy: &Arc<dyn Entropy>, screen: &mut Screen) -> Result<u8, CliError> {
+    async fn run(
+        self,
+        global: &Global,
+        entropy: &Arc<dyn Entropy>,
+        screen: &mut Screen,
+    ) -> Result<u8, CliError> {
         let entropy = Arc::clone(entropy);
         match self {
             Self::Completion { shell } => completion(shell, screen),
             Self::Schemas { dir } => list_written(schema::write(&dir), &dir, screen),
-            Self::Demo(arguments) => crate::demo::run(arguments, global.output).await.map_err(CliError::Demo),
+            Self::Demo(arguments) => {
+                crate::demo::run(arguments, global.output).await.map_err(CliError::Demo)
+            }
             Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
             Self::Assess(arguments) => migration::assess(arguments, screen).await,
             Self::State(command) => migration::state(command, screen).await,
@@ -393,8 +417,9 @@ fn list_written(
     dir: &std::path::Path,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
-    let named =
-        |error: io::Error| CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", dir.display())));
+    let named = |error: io::Error| {
+        CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", dir.display())))
+    };
     for path in files.map_err(named)? {
         screen.data(&format!("{}\n", path.display()))?;
     }

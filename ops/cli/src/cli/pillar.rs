@@ -1,4 +1,5 @@
-//! `saltern pillar show|explain`: a pillar as a master renders it. No job is made, so nothing of it is kept.
+//! `saltern pillar show|explain`: a pillar as a master renders it. No job is made, so nothing of it
+//! is kept.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -41,9 +42,14 @@ pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, Cl
         PillarCommand::Explain { whose, key } => (whose, Some(key)),
     };
     let parameters = [("key", &key), ("pillarenv", &pillarenv)];
-    let given: Vec<_> = parameters.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect();
-    let answer =
-        session.client.get(&format!("/v1/minions/{}/pillar", segment(minion.as_str())), &query(&given)).await?;
+    let given: Vec<_> = parameters
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value.as_deref()?)))
+        .collect();
+    let answer = session
+        .client
+        .get(&format!("/v1/minions/{}/pillar", segment(minion.as_str())), &query(&given))
+        .await?;
     let view: PillarView = session.fresh(answer)?;
     match key {
         Some(key) => session.screen.show(&Explained { key, view })?,
@@ -86,12 +92,19 @@ impl Page for Explained {
     }
 
     fn nested(&self) -> String {
-        let line = |Origin { environment, location: place, via, value }: &Origin| match via.join(", ").as_str() {
+        let line = |Origin { environment, location: place, via, value }: &Origin| match via
+            .join(", ")
+            .as_str()
+        {
             "" => format!("{place} says {value}"),
             via => format!("{place} says {value} ({environment}, from {via})"),
         };
         let made_by: Value = self.view.origins.iter().map(line).collect();
-        nested::entry(&self.key, &json!({ "value": self.view.value, "merged from": made_by }), nested::ORDERED)
+        nested::entry(
+            &self.key,
+            &json!({ "value": self.view.value, "merged from": made_by }),
+            nested::ORDERED,
+        )
     }
 
     fn table(&self) -> Table {

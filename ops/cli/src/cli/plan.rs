@@ -1,6 +1,8 @@
-//! `saltern plan`, `apply`, `drift` and `deploy`: each opens one job, waits for it, and shows its distinct changes.
+//! `saltern plan`, `apply`, `drift` and `deploy`: each opens one job, waits for it, and shows its
+//! distinct changes.
 //!
-//! **Invariant.** They wait for as long as a minion is at work, and no longer than `--timeout` for minions that are away.
+//! **Invariant.** They wait for as long as a minion is at work, and no longer than `--timeout` for
+//! minions that are away.
 
 use super::duration::parse as parse_duration;
 use super::follow::{Follow, Happened, PATIENCE_S_MAX};
@@ -9,10 +11,10 @@ use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session, lookup};
 use saltern_wire::api::changes::Changes;
 use saltern_wire::api::{JobView, MinionList, Presence, Submit, Submitted};
+use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::plan::{APPLY_PLAN, Cause, DEPLOY, PLAN, PlanId};
-use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map};
 use std::collections::BTreeSet;
@@ -22,11 +24,15 @@ use std::time::Duration;
 #[derive(Debug, clap::Subcommand)]
 pub enum PlanCommand {
     /// Show what applying states would change, on which minions, and why
-    #[command(after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev")]
+    #[command(
+        after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev"
+    )]
     Plan(Selection),
     /// Do what a plan said, and refuse what has moved since
-    #[command(after_help = "Examples:\n  saltern apply 20261123000630290107 web-1\n  \
-        saltern apply 20261123000630290107 -b 10% --failhard")]
+    #[command(
+        after_help = "Examples:\n  saltern apply 20261123000630290107 web-1\n  saltern apply \
+                            20261123000630290107 -b 10% --failhard"
+    )]
     Apply(ApplyArguments),
     /// Show what has changed on minions since it was applied; ends with 1 if anything has
     #[command(after_help = "Example:\n  saltern drift '*' -o table")]
@@ -42,7 +48,8 @@ pub struct Selection {
     /// For whom: a glob over minion ids, or as the target options say
     #[arg(value_name = "TARGET")]
     expression: String,
-    /// SLS names (else those of the top file), and saltenv=, pillarenv=, pillar=, exclude=, failhard=
+    /// SLS names (else those of the top file), and saltenv=, pillarenv=, pillar=, exclude=,
+    /// failhard=
     #[arg(value_name = "SLS")]
     words: Vec<String>,
     #[command(flatten)]
@@ -87,9 +94,13 @@ struct Waiting {
 /// Carries out a verb.
 pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliError> {
     let (submit, waiting) = match &command {
-        PlanCommand::Apply(apply) if apply.show => return show(&command, apply.plan, session).await,
+        PlanCommand::Apply(apply) if apply.show => {
+            return show(&command, apply.plan, session).await;
+        }
         PlanCommand::Apply(apply) => (apply.submit()?, apply.waiting),
-        PlanCommand::Plan(selection) | PlanCommand::Drift(selection) => (selection.submit(PLAN)?, selection.waiting),
+        PlanCommand::Plan(selection) | PlanCommand::Drift(selection) => {
+            (selection.submit(PLAN)?, selection.waiting)
+        }
         PlanCommand::Deploy(selection) => (selection.submit(DEPLOY)?, selection.waiting),
     };
     let answer = session.client.post("/v1/jobs", &submit).await?;
@@ -120,7 +131,11 @@ impl ApplyArguments {
         Ok(Submit {
             ttl_ms: self.queue.map(cast::millis),
             batch: self.batch.map(|size| Batch { size, wait_ms: 0, failhard: self.failhard }),
-            ..submission(self.target.target(self.expression.clone())?, APPLY_PLAN, vec![self.plan.to_string()])
+            ..submission(
+                self.target.target(self.expression.clone())?,
+                APPLY_PLAN,
+                vec![self.plan.to_string()],
+            )
         })
     }
 }
@@ -129,7 +144,16 @@ fn submission(target: Target, function: &str, words: Vec<String>) -> Submit {
     let function = function.into();
     let arguments = Vec::new();
     let keywords = Map::new();
-    Submit { target, function, arguments, keywords, raw_arguments: words, ttl_ms: None, batch: None, subset: None }
+    Submit {
+        target,
+        function,
+        arguments,
+        keywords,
+        raw_arguments: words,
+        ttl_ms: None,
+        batch: None,
+        subset: None,
+    }
 }
 
 async fn wait(mut tally: Tally, waiting: Waiting, session: &mut Session) -> Result<(), CliError> {
@@ -153,9 +177,13 @@ async fn is_at_work(jid: JobId, session: &mut Session) -> Result<bool, CliError>
         Progress::Held => view.summary.batch.is_none(),
         state => matches!(state, Progress::Waiting | Progress::Accepted),
     };
-    let owing: BTreeSet<_> = view.missing.iter().filter(|one| is_to_come(one.state)).map(|one| &one.minion).collect();
+    let owing: BTreeSet<_> =
+        view.missing.iter().filter(|one| is_to_come(one.state)).map(|one| &one.minion).collect();
     let list: MinionList = session.client.get("/v1/minions", "").await?.value;
-    Ok(list.minions.iter().any(|minion| minion.presence == Presence::Connected && owing.contains(&minion.id)))
+    Ok(list
+        .minions
+        .iter()
+        .any(|minion| minion.presence == Presence::Connected && owing.contains(&minion.id)))
 }
 
 async fn show(command: &PlanCommand, id: PlanId, session: &mut Session) -> Result<u8, CliError> {
@@ -171,15 +199,25 @@ async fn show(command: &PlanCommand, id: PlanId, session: &mut Session) -> Resul
             session.screen.note(&format!("To do exactly this: saltern apply {plan}"))?
         }
         (PlanCommand::Deploy(_), _)
-            if all.missing.iter().any(|one| matches!(one.state, Progress::Waiting | Progress::Held)) =>
+            if all
+                .missing
+                .iter()
+                .any(|one| matches!(one.state, Progress::Waiting | Progress::Held)) =>
         {
-            session.screen.note(&format!("Absent minions catch up when they return: saltern job show {}", id.jid))?;
+            session.screen.note(&format!(
+                "Absent minions catch up when they return: saltern job show {}",
+                id.jid
+            ))?;
         }
         _ if all.changes.is_empty() && all.missing.is_empty() => {}
-        _ => session.screen.note(&format!("Every state of every minion: saltern job show {}", id.jid))?,
+        _ => session
+            .screen
+            .note(&format!("Every state of every minion: saltern job show {}", id.jid))?,
     }
     let failed = !all.errors.is_empty()
-        || all.changes.iter().any(|change| (is_drift && change.state.is_drift()) || change.state.status.is_failure());
+        || all.changes.iter().any(|change| {
+            (is_drift && change.state.is_drift()) || change.state.status.is_failure()
+        });
     Ok(match (failed, all.missing.is_empty()) {
         (true, _) => 1,
         (false, true) => 0,
@@ -187,13 +225,19 @@ async fn show(command: &PlanCommand, id: PlanId, session: &mut Session) -> Resul
     })
 }
 
-/// Leaves drift and the states that could not be looked at, unless all else only follows from them. A plan of which something is left
-/// out is not offered for applying.
+/// Leaves drift and the states that could not be looked at, unless all else only follows from them.
+/// A plan of which something is left out is not offered for applying.
 fn keep_drift(all: &mut Changes) {
-    if !all.changes.iter().any(|change| matches!(change.state.cause, Some(Cause::Intended | Cause::Recurring))) {
+    if !all
+        .changes
+        .iter()
+        .any(|change| matches!(change.state.cause, Some(Cause::Intended | Cause::Recurring)))
+    {
         return;
     }
-    let others = all.changes.extract_if(.., |change| !change.state.is_drift() && !change.state.status.is_failure());
+    let others = all
+        .changes
+        .extract_if(.., |change| !change.state.is_drift() && !change.state.status.is_failure());
     let mut others: BTreeSet<_> = others.flat_map(|change| change.minions).collect();
     all.plan = None;
     for minion in all.changes.iter().flat_map(|change| &change.minions) {

@@ -20,7 +20,8 @@ pub struct RunProgress {
 }
 
 impl RunProgress {
-    /// Shows what is new. Gives whether a connected minion still runs the job, as far as a master says.
+    /// Shows what is new. Gives whether a connected minion still runs the job, as far as a master
+    /// says.
     pub async fn show(&mut self, jid: JobId, session: &mut Session) -> Result<bool, CliError> {
         let Ok(view) = lookup::outline(jid, session).await else { return Ok(false) };
         let lines = lines(view.missing);
@@ -41,7 +42,9 @@ fn lines(missing: Vec<Missing>) -> Vec<String> {
         }
     }
     let line = |(place, minions): (String, Vec<String>)| match minions.split_at_checked(NAMES_MAX) {
-        Some((first, rest @ [_, ..])) => format!("{} and {} more: {place}", first.join(", "), rest.len()),
+        Some((first, rest @ [_, ..])) => {
+            format!("{} and {} more: {place}", first.join(", "), rest.len())
+        }
         Some(_) | None => format!("{}: {place}", minions.join(", ")),
     };
     places.into_iter().map(line).collect()

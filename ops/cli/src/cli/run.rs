@@ -16,10 +16,10 @@ use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Page, ndjson, nested};
 use saltern_wire::api::{ApiErrorCode, Missing, Submit, Submitted};
+use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::catalog;
 use saltern_wire::job::Progress;
-use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -54,7 +54,8 @@ pub struct RunArguments {
     /// Print the job's id and do not wait
     #[arg(long = "async")]
     no_wait: bool,
-    /// Stop waiting after so many seconds without a new return; a connected minion that runs states is waited for
+    /// Stop waiting after so many seconds without a new return; a connected minion that runs states
+    /// is waited for
     #[arg(short, long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX))]
     timeout: u64,
     /// How long minions may accept the job: 90s, 5m, 1h (the setting job_ttl_ms unless given)
@@ -63,7 +64,8 @@ pub struct RunArguments {
     /// Keep the job for minions that are away: the same as --ttl, for spans like 7d
     #[arg(long, value_name = "SPAN", value_parser = parse_duration, conflicts_with = "ttl")]
     queue: Option<Duration>,
-    /// Give it to so many minions at a time: a number, or a part of them such as 10%. Goes on without this terminal
+    /// Give it to so many minions at a time: a number, or a part of them such as 10%. Goes on
+    /// without this terminal
     #[arg(short, long, value_name = "N|N%", visible_alias = "batch-size")]
     batch: Option<BatchSize>,
     /// Leave a minion's place in the batch empty for so long after it returned: 5, 90s, 5m
@@ -125,7 +127,9 @@ pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, C
     session.client.set_patience(Duration::from_secs(arguments.timeout));
     let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
-            session.screen.note("No minions matched the target. No command was sent, no jid was assigned.")?;
+            session
+                .screen
+                .note("No minions matched the target. No command was sent, no jid was assigned.")?;
             lookup::report_unmatched(&lookup::unmatched(&submit.target, session).await?, session)?;
             session.screen.error("No return received")?;
             return Ok(EXIT_NO_MATCH);
@@ -139,13 +143,21 @@ pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, C
 }
 
 /// Everything after the submission.
-async fn attend(arguments: &RunArguments, submitted: Submitted, session: &mut Session) -> Result<u8, CliError> {
+async fn attend(
+    arguments: &RunArguments,
+    submitted: Submitted,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     if arguments.no_wait {
         session.screen.show(&Sent { function: &arguments.function, submitted: &submitted })?;
         return lookup::report_unmatched(&submitted.unmatched, session);
     }
     if arguments.verbose {
-        session.screen.note(&format!("Executing job with jid {}\n{}\n", submitted.jid, "-".repeat(43)))?;
+        session.screen.note(&format!(
+            "Executing job with jid {}\n{}\n",
+            submitted.jid,
+            "-".repeat(43)
+        ))?;
     } else if arguments.show_jid {
         session.screen.note(&format!("jid: {}", submitted.jid))?;
     }
@@ -164,15 +176,23 @@ async fn attend(arguments: &RunArguments, submitted: Submitted, session: &mut Se
 }
 
 /// Follows the job until the waiting is over, and shows what is new.
-async fn follow(arguments: &RunArguments, tally: &mut Tally, session: &mut Session) -> Result<End, CliError> {
+async fn follow(
+    arguments: &RunArguments,
+    tally: &mut Tally,
+    session: &mut Session,
+) -> Result<End, CliError> {
     let mut follow = Follow::new(tally.jid, Duration::from_secs(arguments.timeout));
     if catalog::is_in_state_module(&arguments.function) {
         follow.show_progress();
     }
     loop {
         match follow.next(tally, session).await? {
-            Happened::Step(Step::Returned(minion)) => show_return(&minion, arguments, tally, session)?,
-            Happened::Step(Step::Batch(batch)) if arguments.verbose => session.screen.note(&batch::line(&batch))?,
+            Happened::Step(Step::Returned(minion)) => {
+                show_return(&minion, arguments, tally, session)?
+            }
+            Happened::Step(Step::Batch(batch)) if arguments.verbose => {
+                session.screen.note(&batch::line(&batch))?
+            }
             Happened::Step(Step::Batch(_) | Step::GivenUp(_) | Step::Nothing) => {}
             Happened::Step(Step::Done) => return Ok(End::Settled),
             Happened::Broken(cause) if arguments.verbose => session.screen.warn(&cause)?,
@@ -200,7 +220,13 @@ async fn account(
             Ok(None)
         }
         Err(error) => {
-            let first = error.to_string().lines().next().unwrap_or_default().trim_end_matches(':').to_owned();
+            let first = error
+                .to_string()
+                .lines()
+                .next()
+                .unwrap_or_default()
+                .trim_end_matches(':')
+                .to_owned();
             tally.handle_silence(&format!("not known: {first}"));
             Ok(Some(error))
         }
@@ -232,7 +258,8 @@ fn show_return(
 fn nested_return(tally: &Tally, minion: &MinionId) -> String {
     let Some(view) = tally.returns().get(minion) else { return String::new() };
     let layout = if view.success { nested::SALT } else { nested::FAILED };
-    let run = Highstate::default().with_sources().entry(minion.as_str(), &view.value, !view.success);
+    let run =
+        Highstate::default().with_sources().entry(minion.as_str(), &view.value, !view.success);
     run.unwrap_or_else(|| nested::entry(minion.as_str(), &view.value, layout))
 }
 
@@ -257,9 +284,12 @@ fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Res
             if arguments.at_end {
                 session.screen.show(&Returned(tally))?;
             } else {
-                session
-                    .screen
-                    .data(&missing.iter().map(|missing| ndjson::line(&missing_line(missing))).collect::<String>())?;
+                session.screen.data(
+                    &missing
+                        .iter()
+                        .map(|missing| ndjson::line(&missing_line(missing)))
+                        .collect::<String>(),
+                )?;
             }
         }
     }
@@ -301,8 +331,9 @@ fn may_return(missing: &Missing) -> bool {
 
 fn look_up(tally: &Tally) -> String {
     format!(
-        "The minions may not have all finished running and any remaining minions will return upon completion. \
-         To look up the return data for this job later, run the following command:\n\nsaltern job show {}",
+        "The minions may not have all finished running and any remaining minions will return upon \
+         completion. To look up the return data for this job later, run the following command:\n\n\
+         saltern job show {}",
         tally.jid
     )
 }
@@ -334,15 +365,22 @@ impl Page for Returned<'_> {
         for (minion, view) in self.0.returns() {
             let shown = match &view.value {
                 Value::String(text) => text.clone(),
-                Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
-                    view.value.to_string()
-                }
+                Value::Null
+                | Value::Bool(_)
+                | Value::Number(_)
+                | Value::Array(_)
+                | Value::Object(_) => view.value.to_string(),
             };
             let result = if view.success { "ok" } else { "failed" };
             table.row([minion.to_string(), result.into(), view.retcode.to_string(), shown]);
         }
         for missing in self.0.missing() {
-            table.row([missing.minion.to_string(), "missing".into(), String::new(), missing.reason]);
+            table.row([
+                missing.minion.to_string(),
+                "missing".into(),
+                String::new(),
+                missing.reason,
+            ]);
         }
         table
     }

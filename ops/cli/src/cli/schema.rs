@@ -1,6 +1,8 @@
-//! `saltern schemas DIR`: what `-o json` and `-o ndjson` print, as JSON Schema (draft 2020-12), out of the types that are printed.
+//! `saltern schemas DIR`: what `-o json` and `-o ndjson` print, as JSON Schema (draft 2020-12), out
+//! of the types that are printed.
 //!
-//! `NOUN-VERB.json` describes the document, and `NOUN-VERB.line.json` one line of ndjson where that is another thing.
+//! `NOUN-VERB.json` describes the document, and `NOUN-VERB.line.json` one line of ndjson where that
+//! is another thing.
 
 use super::{audit, cluster, debug, doctor, drill, minion, snapshot, tally};
 use saltern_drill::report::Report;
@@ -11,8 +13,8 @@ use saltern_wire::api::changes::Changes;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed};
 use saltern_wire::api::member::SecretsView;
 use saltern_wire::api::{
-    Forecast, JobPage, JobHistory, JobSummary, JobView, JoinTokenView, KeyView, MinionList, MinionView, Missing,
-    HistoryStep, WhoAmI,
+    Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
+    MinionList, MinionView, Missing, WhoAmI,
 };
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::enrolment::Enrolment;
@@ -83,7 +85,12 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn one<Document: JsonSchema>() -> Vec<Schema> {
-    vec![SchemaSettings::draft2020_12().for_serialize().into_generator().into_root_schema_for::<Document>()]
+    vec![
+        SchemaSettings::draft2020_12()
+            .for_serialize()
+            .into_generator()
+            .into_root_schema_for::<Document>(),
+    ]
 }
 
 fn lines<Document: JsonSchema, Line: JsonSchema>() -> Vec<Schema> {

@@ -14,13 +14,14 @@ use std::io::{self, IsTerminal, Read};
 /// Verbs over secrets.
 #[derive(Debug, clap::Subcommand)]
 pub enum SecretCommand {
-    /// Set a secret's value from standard input; without options it stays with the minions that it had, a new one with none
-    #[command(
-        after_help = "Example:\n  saltern secret set db/password --label role=db\n\nTemplates read it as {{ secret('db/password') }}."
-    )]
+    /// Set a secret's value from standard input; without options it stays with the minions that it
+    /// had, a new one with none
+    #[command(after_help = "Example:\n  saltern secret set db/password --label role=db\n\n\
+                            Templates read it as {{ secret('db/password') }}.")]
     Set(Given),
     /// Change which minions are given a secret; without options, none
-    #[command(after_help = "Example:\n  saltern secret give db/password --minion 'db-*' --label stage=prod")]
+    #[command(after_help = "Example:\n  saltern secret give db/password --minion 'db-*' --label \
+                            stage=prod")]
     Give(Given),
     /// List secrets, without their values
     #[command(after_help = "Example:\n  saltern secret list -o table")]
@@ -51,10 +52,15 @@ pub struct Given {
 
 impl Given {
     fn readers(&self) -> Result<Readers, CliError> {
-        let readers = Readers { minions: self.minions.clone(), labels: self.labels.iter().cloned().collect() };
+        let readers = Readers {
+            minions: self.minions.clone(),
+            labels: self.labels.iter().cloned().collect(),
+        };
         if readers.labels.len() < self.labels.len() {
             return Err(CliError::Usage(
-                "a label is named twice, and no minion has two values of one: give them a common label".into(),
+                "a label is named twice, and no minion has two values of one: \
+                 give them a common label"
+                    .into(),
             ));
         }
         Ok(readers)
@@ -66,10 +72,18 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
     match command {
         SecretCommand::Set(given) => {
             let readers = Some(given.readers()?).filter(|readers| *readers != Readers::default());
-            set(SetSecret { value: Some(read_value(&given.name)?), name: given.name, readers }, session).await?;
+            set(
+                SetSecret { value: Some(read_value(&given.name)?), name: given.name, readers },
+                session,
+            )
+            .await?;
         }
         SecretCommand::Give(given) => {
-            set(SetSecret { readers: Some(given.readers()?), name: given.name, value: None }, session).await?
+            set(
+                SetSecret { readers: Some(given.readers()?), name: given.name, value: None },
+                session,
+            )
+            .await?
         }
         SecretCommand::List => {
             let answer = session.client.get("/v1/secrets", "").await?;
@@ -94,14 +108,17 @@ async fn set(request: SetSecret, session: &mut Session) -> Result<(), CliError> 
     Ok(session.screen.show(&Secrets(vec![secret]))?)
 }
 
-/// A single line loses its line break, as `echo` adds one. Several lines, such as a key, stay as they are.
+/// A single line loses its line break, as `echo` adds one. Several lines, such as a key, stay as
+/// they are.
 fn read_value(name: &str) -> Result<String, CliError> {
     let read = if io::stdin().is_terminal() {
         ask_secret(&format!("Value of {name}: ")).map(|typed| typed.to_string())
     } else {
         io::read_to_string(io::stdin().take(2 * SECRET_BYTES_MAX as u64))
     };
-    let text = read.map_err(|error| CliError::Usage(format!("standard input: {error}; give binary data as base64")))?;
+    let text = read.map_err(|error| {
+        CliError::Usage(format!("standard input: {error}; give binary data as base64"))
+    })?;
     let value = if text.lines().count() == 1 { text.trim_end_matches(['\r', '\n']) } else { &text };
     check_secret(value).map_err(|error| CliError::Usage(error.to_string()))?;
     Ok(value.to_owned())

@@ -45,14 +45,23 @@ impl Session {
             && !self.warned
         {
             self.warned = true;
-            let age = if stale_ms < 1_000 { "less than 1".to_owned() } else { (stale_ms / 1_000).to_string() };
-            self.screen.warn(&format!("this answer is {age} s old: no quorum (asked {})", answer.master))?;
+            let age = if stale_ms < 1_000 {
+                "less than 1".to_owned()
+            } else {
+                (stale_ms / 1_000).to_string()
+            };
+            self.screen.warn(&format!(
+                "this answer is {age} s old: no quorum (asked {})",
+                answer.master
+            ))?;
         }
         if self.shows_as_of {
             let Answer { revision, as_of, stale_ms, master, .. } = &answer;
             if self.screen.format().is_for_people() {
-                let age = stale_ms.map_or_else(|| "current".into(), |ms| format!("{} s old", ms / 1_000));
-                self.screen.note(&format!("as of {as_of}, revision {revision}, by {master}: {age}"))?;
+                let age =
+                    stale_ms.map_or_else(|| "current".into(), |ms| format!("{} s old", ms / 1_000));
+                self.screen
+                    .note(&format!("as of {as_of}, revision {revision}, by {master}: {age}"))?;
             }
             self.screen.stamp(json!({ "revision": revision, "as_of": as_of, "stale_ms": stale_ms, "master": master }));
         }
@@ -63,12 +72,17 @@ impl Session {
     pub fn confirm(&mut self, question: &str) -> Result<(), CliError> {
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {
-            let message = format!("{question} Cannot ask, stdin is not a terminal: add --yes to go ahead");
+            let message =
+                format!("{question} Cannot ask, stdin is not a terminal: add --yes to go ahead");
             return Err(CliError::Usage(message));
         }
         self.screen.ask(&format!("{question} Proceed? [y/N] "))?;
         let mut line = String::new();
         stdin.lock().read_line(&mut line)?;
-        if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") { Ok(()) } else { Err(CliError::Declined) }
+        if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") {
+            Ok(())
+        } else {
+            Err(CliError::Declined)
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! `saltern snapshot …`: the whole truth in one file, and checks of such a file.
 //!
-//! `save` asks a master and checks every section while it is written; `inspect` and `verify` ask no master: they read the file,
-//! here, on any machine. Making a cluster out of one is `saltern-master restore`.
+//! `save` asks a master and checks every section while it is written; `inspect` and `verify` ask no
+//! master: they read the file, here, on any machine. Making a cluster out of one is
+//! `saltern-master restore`.
 //!
 //! **Invariant.** A file has its name only once it is whole, checked and on the disk.
 
@@ -15,7 +16,7 @@ use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::archive::{ArchiveError, ArchiveHead, ArchiveMember, Part, Reader, Verified};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
-use saltern_wire::{ClusterId, LogicalTime, LogIndex, Value};
+use saltern_wire::{ClusterId, LogIndex, LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -36,10 +37,9 @@ const READ_BYTES: usize = 1024 * 1024;
 #[derive(Debug, clap::Subcommand)]
 pub enum SnapshotCommand {
     /// Write everything that the cluster knows into a file, from a master that is current
-    #[command(
-        after_help = "Example:\n  saltern snapshot save /backup/saltern.archive\n\nA cluster is made of it with `saltern-master \
-                      restore`, which needs the root key that `saltern-master init` wrote."
-    )]
+    #[command(after_help = "Example:\n  saltern snapshot save /backup/saltern.archive\n\n\
+                            A cluster is made of it with `saltern-master restore`, \
+                            which needs the root key that `saltern-master init` wrote.")]
     Save {
         /// The file
         file: PathBuf,
@@ -47,13 +47,15 @@ pub enum SnapshotCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Show what an archive is: its cluster, its point in the log, how much it holds. Reads the file, asks no master
+    /// Show what an archive is: its cluster, its point in the log, how much it holds. Reads the
+    /// file, asks no master
     #[command(after_help = "Example:\n  saltern snapshot inspect /media/safe/saltern.snapshot")]
     Inspect {
         /// The file
         file: PathBuf,
     },
-    /// Check every byte of an archive, and say which are wrong. Reads the file, asks no master. Exit 0: whole, 65: not
+    /// Check every byte of an archive, and say which are wrong. Reads the file, asks no master.
+    /// Exit 0: whole, 65: not
     #[command(after_help = "Example:\n  saltern snapshot verify /media/safe/saltern.snapshot")]
     Verify {
         /// The file
@@ -72,7 +74,8 @@ pub async fn run(
         SnapshotCommand::Save { file, force } => {
             let mut client = global.client(entropy)?;
             if file.exists() && !force {
-                let message = format!("{} exists: choose another name, or add --force", file.display());
+                let message =
+                    format!("{} exists: choose another name, or add --force", file.display());
                 return Err(CliError::Usage(message));
             }
             let reply = client.download("/v1/snapshot").await?;
@@ -80,14 +83,17 @@ pub async fn run(
             let verified = save(reply, &file, &server).await?;
             if let Some(count) = verified.end.counts.get("environments_lacking") {
                 screen.note(&format!(
-                    "Saved without the files of {count} environments, which are lost or corrupt: keep older archives, and see `saltern doctor`."
+                    "Saved without the files of {count} environments, which are lost or corrupt: \
+                     keep older archives, and see `saltern doctor`."
                 ))?;
                 screen.show(&Inspected { file, verified })?;
                 return Ok(1);
             }
             if screen.format() == Format::Nested {
-                screen
-                    .note("Whole and on the disk. Restoring it needs the root key that `saltern-master init` wrote.")?;
+                screen.note(
+                    "Whole and on the disk. Restoring it needs the root key that `saltern-master \
+                     init` wrote.",
+                )?;
             }
             screen.show(&Inspected { file, verified })?;
         }
@@ -124,8 +130,13 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
     // Before the file exists: a signal must not leave it behind.
     let asked = asked_to_end();
     let mut options = OpenOptions::new();
-    let mut out =
-        options.write(true).create(true).truncate(true).mode(0o600).open(&part).map_err(|error| named(&part, error))?;
+    let mut out = options
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&part)
+        .map_err(|error| named(&part, error))?;
     let taken = tokio::select! {
         taken = take(&mut reply, &mut out, &part, server) => taken,
         code = asked => Err(CliError::Interrupted(code)),
@@ -140,31 +151,48 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
     };
     out.sync_all().map_err(|error| named(&part, error))?;
     std::fs::rename(&part, file).map_err(|error| named(file, error))?;
-    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent =
+        file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(parent).and_then(|dir| dir.sync_all()).map_err(|error| named(parent, error))?;
     Ok(verified)
 }
 
-async fn take(reply: &mut Reply, out: &mut File, part: &Path, server: &str) -> Result<Verified, CliError> {
+async fn take(
+    reply: &mut Reply,
+    out: &mut File,
+    part: &Path,
+    server: &str,
+) -> Result<Verified, CliError> {
     let broke_off = |cause: String| {
-        let message =
-            format!("the archive broke off ({server}: {cause}); nothing was kept, ask again or another master");
-        CliError::Client(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Busy, message) })
+        let message = format!(
+            "the archive broke off ({server}: {cause}); \
+             nothing was kept, ask again or another master"
+        );
+        CliError::Client(ClientError::Refused {
+            failure: ApiError::new(ApiErrorCode::Busy, message),
+        })
     };
     let mut reader = Reader::new();
     loop {
         let piece = match tokio::time::timeout(SILENCE_MAX, reply.chunk()).await {
             Ok(Some(Ok(piece))) => piece,
-            Ok(Some(Err(AttemptError::Unreachable { cause, .. } | AttemptError::Malformed(cause)))) => {
+            Ok(Some(Err(
+                AttemptError::Unreachable { cause, .. } | AttemptError::Malformed(cause),
+            ))) => {
                 return Err(broke_off(cause));
             }
-            Ok(Some(Err(AttemptError::Refused(failure)))) => return Err(broke_off(failure.message)),
+            Ok(Some(Err(AttemptError::Refused(failure)))) => {
+                return Err(broke_off(failure.message));
+            }
             Ok(None) => break,
-            Err(_) => return Err(broke_off(format!("nothing came for {} s", SILENCE_MAX.as_secs()))),
+            Err(_) => {
+                return Err(broke_off(format!("nothing came for {} s", SILENCE_MAX.as_secs())));
+            }
         };
         reader.push(&piece).map_err(|error| broke_off(error.to_string()))?;
-        out.write_all(&piece)
-            .map_err(|error| CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", part.display()))))?;
+        out.write_all(&piece).map_err(|error| {
+            CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", part.display())))
+        })?;
     }
     reader.finish().map_err(|error| broke_off(error.to_string()))
 }
@@ -213,7 +241,9 @@ pub(super) struct ArchiveFacts<'a> {
 impl Inspected {
     fn facts(&self) -> Value {
         let Verified { head, end, bytes, sections, written_by } = &self.verified;
-        let ArchiveHead { format, version, cluster, generation, ca, revision, time, members, .. } = head;
+        let ArchiveHead {
+            format, version, cluster, generation, ca, revision, time, members, ..
+        } = head;
         document(&ArchiveFacts {
             file: self.file.display().to_string(),
             cluster,
@@ -243,7 +273,16 @@ impl Page for Inspected {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["FILE", "CLUSTER", "GENERATION", "REVISION", "TIME", "BYTES", "JOBS", "RETURNS"]);
+        let mut table = Table::new(&[
+            "FILE",
+            "CLUSTER",
+            "GENERATION",
+            "REVISION",
+            "TIME",
+            "BYTES",
+            "JOBS",
+            "RETURNS",
+        ]);
         let Verified { head, end, bytes, .. } = &self.verified;
         let count = |name: &str| end.counts.get(name).copied().unwrap_or(0).to_string();
         table.row([
@@ -274,7 +313,10 @@ mod tests {
         let verified = read(&file).expect("whole");
         let page = Inspected { file: file.clone(), verified };
         let text = crate::output::style::plain(&crate::output::text(&page, Format::Nested));
-        assert!(text.contains("revision:\n    77") && text.contains("written_by:\n    m2"), "{text}");
+        assert!(
+            text.contains("revision:\n    77") && text.contains("written_by:\n    m2"),
+            "{text}"
+        );
 
         let mut bent = SMALL.to_vec();
         let at = SMALL.len() - 100;

@@ -1,13 +1,15 @@
-//! The state of one running job as an operator waits for it: who returned, who will not, who is still owed.
+//! The state of one running job as an operator waits for it: who returned, who will not, who is
+//! still owed.
 //!
-//! Pure: events and views go in, what is new comes out. A stream that broke and was taken up at another master tells the same
-//! returns again; each minion counts once, and the first return stays.
+//! Pure: events and views go in, what is new comes out. A stream that broke and was taken up at
+//! another master tells the same returns again; each minion counts once, and the first return
+//! stays.
 
 use super::EXIT_MISSING;
 use crate::output::document;
 use saltern_wire::api::{JobEvent, JobView, Missing, ReturnView, Submitted};
-use saltern_wire::job::Progress;
 use saltern_wire::batch::BatchView;
+use saltern_wire::job::Progress;
 use saltern_wire::{JobId, MinionId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -44,10 +46,20 @@ pub enum Step {
 impl Tally {
     /// A job of which nothing is known but for whom it is.
     pub fn new(function: String, submitted: Submitted) -> Self {
-        let missing: BTreeMap<_, _> =
-            submitted.unmatched.into_iter().map(|missing| (missing.minion.clone(), missing)).collect();
+        let missing: BTreeMap<_, _> = submitted
+            .unmatched
+            .into_iter()
+            .map(|missing| (missing.minion.clone(), missing))
+            .collect();
         let targeted = submitted.targeted.into_iter().chain(missing.keys().cloned()).collect();
-        Self { jid: submitted.jid, function, targeted, returns: BTreeMap::new(), missing, batch: None }
+        Self {
+            jid: submitted.jid,
+            function,
+            targeted,
+            returns: BTreeMap::new(),
+            missing,
+            batch: None,
+        }
     }
 
     /// Takes in one event.
@@ -117,7 +129,9 @@ impl Tally {
 
     /// Whether something is known of every target.
     pub fn is_settled(&self) -> bool {
-        self.targeted.iter().all(|minion| self.returns.contains_key(minion) || self.missing.contains_key(minion))
+        self.targeted
+            .iter()
+            .all(|minion| self.returns.contains_key(minion) || self.missing.contains_key(minion))
     }
 
     /// The returns, by minion.
@@ -129,7 +143,11 @@ impl Tally {
     pub fn missing(&self) -> Vec<Missing> {
         let unknown = |minion: MinionId| {
             let reason = "the master gave no reason".to_owned();
-            self.missing.get(&minion).cloned().unwrap_or(Missing::new(minion, Progress::Waiting, reason))
+            self.missing.get(&minion).cloned().unwrap_or(Missing::new(
+                minion,
+                Progress::Waiting,
+                reason,
+            ))
         };
         self.owed().into_iter().map(unknown).collect()
     }
@@ -174,8 +192,15 @@ impl Tally {
         let targeted = self.targeted.len();
         let returned = self.returns.len();
         format!(
-            "\n\n{rule}\nSummary\n{rule}\n# of minions targeted: {targeted}\n# of minions returned: {returned}\n\
-             # of minions that did not return: {}\n# of minions with errors: {}\n{rule}\n",
+            "\n\n\
+             {rule}\n\
+             Summary\n\
+             {rule}\n\
+             # of minions targeted: {targeted}\n\
+             # of minions returned: {returned}\n\
+             # of minions that did not return: {}\n\
+             # of minions with errors: {}\n\
+             {rule}\n",
             targeted - returned,
             self.failures()
         )
@@ -223,7 +248,12 @@ pub(super) struct Return<'a> {
 
 impl<'a> From<&'a ReturnView> for Return<'a> {
     fn from(view: &'a ReturnView) -> Self {
-        Self { r#return: &view.value, retcode: view.retcode, success: view.success, master: &view.master }
+        Self {
+            r#return: &view.value,
+            retcode: view.retcode,
+            success: view.success,
+            master: &view.master,
+        }
     }
 }
 
@@ -276,9 +306,15 @@ mod tests {
         assert_eq!(tally.handle_event(gone("web-b", "expired")), Step::GivenUp(id("web-b")));
         assert_eq!(tally.missing().len(), 2);
         assert!(!tally.is_settled());
-        assert_eq!(tally.handle_event(returned("web-b", json!(true), 0)), Step::Returned(id("web-b")));
+        assert_eq!(
+            tally.handle_event(returned("web-b", json!(true), 0)),
+            Step::Returned(id("web-b"))
+        );
         assert_eq!(tally.handle_event(gone("web-b", "expired")), Step::Nothing);
-        assert_eq!(tally.handle_event(returned("web-a", json!(true), 1)), Step::Returned(id("web-a")));
+        assert_eq!(
+            tally.handle_event(returned("web-a", json!(true), 1)),
+            Step::Returned(id("web-a"))
+        );
         assert!(tally.is_settled() && tally.missing().is_empty());
         assert_eq!(tally.handle_event(JobEvent::Done { revision: LogIndex(9) }), Step::Done);
         assert_eq!(tally.exit_code(), 1);
@@ -304,7 +340,8 @@ mod tests {
     fn no_minion_is_silently_missing() {
         let mut tally = tally();
         tally.handle_silence("no master is reachable");
-        let reasons: Vec<String> = tally.missing().into_iter().map(|missing| missing.reason).collect();
+        let reasons: Vec<String> =
+            tally.missing().into_iter().map(|missing| missing.reason).collect();
         assert_eq!(reasons, ["no master is reachable", "no master is reachable"]);
     }
 

@@ -56,7 +56,9 @@ pub fn kind_name(kind: TargetKind) -> String {
 /// A target as Salt shows it: a list as a list.
 pub fn shown(target: &Target) -> saltern_wire::Value {
     match target.kind {
-        TargetKind::List => target.expression.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
+        TargetKind::List => {
+            target.expression.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
+        }
         TargetKind::Glob
         | TargetKind::Regex
         | TargetKind::Grain

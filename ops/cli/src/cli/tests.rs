@@ -1,4 +1,5 @@
-//! The command line as it is typed: what parses, what is refused, and what every command says about itself.
+//! The command line as it is typed: what parses, what is refused, and what every command says about
+//! itself.
 
 use super::*;
 use clap::error::ErrorKind;
@@ -111,7 +112,8 @@ fn every_command_shows_an_example() {
 
 #[test]
 fn every_end_has_its_code() {
-    let refused = |code| CliError::Client(ClientError::Refused { failure: ApiError::new(code, "no") });
+    let refused =
+        |code| CliError::Client(ClientError::Refused { failure: ApiError::new(code, "no") });
     for (error, code) in [
         (CliError::Usage("x".into()), 64),
         (CliError::Client(ClientError::Unreachable { connected: false, tried: vec![] }), 69),
@@ -124,7 +126,13 @@ fn every_end_has_its_code() {
         (refused(ApiErrorCode::NotFound), 1),
         (refused(ApiErrorCode::Invalid), 64),
         (CliError::Input { path: "x".into(), cause: "no".into() }, 66),
-        (CliError::Archive { path: "x".into(), error: saltern_wire::archive::ArchiveError::Foreign }, 65),
+        (
+            CliError::Archive {
+                path: "x".into(),
+                error: saltern_wire::archive::ArchiveError::Foreign,
+            },
+            65,
+        ),
         (CliError::Output(io::ErrorKind::BrokenPipe.into()), 141),
         (CliError::Output(io::ErrorKind::StorageFull.into()), 74),
     ] {

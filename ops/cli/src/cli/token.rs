@@ -14,10 +14,9 @@ use std::time::Duration;
 #[derive(Debug, clap::Subcommand)]
 pub enum TokenCommand {
     /// Make a token and print it, this once
-    #[command(
-        after_help = "Examples:\n  saltern token create ci --role operator --function 'test.*' --function state.apply \
-                            --target 'web-*' --ttl 30d\n  saltern token create grafana --role viewer --ttl 366d > grafana.token"
-    )]
+    #[command(after_help = "Examples:\n  saltern token create ci --role operator --function \
+                            'test.*' --function state.apply --target 'web-*' --ttl 30d\n  saltern \
+                            token create grafana --role viewer --ttl 366d > grafana.token")]
     Create {
         /// Its name, which stands in the audit log
         name: String,
@@ -27,15 +26,17 @@ pub enum TokenCommand {
         /// Of an operator: a glob of functions that it may run; repeatable
         #[arg(long = "function", value_name = "GLOB")]
         functions: Vec<String>,
-        /// Of an operator: a function that it may run with these arguments only, each a regular expression for the whole argument, as
-        /// '{function: cmd.run, args: ["systemctl reload [a-z]+"], kwargs: {timeout: "[0-9]*"}}'; repeatable
+        /// Of an operator: a function that it may run with these arguments only, each a regular
+        /// expression for the whole argument, as '{function: cmd.run, args: ["systemctl reload
+        /// [a-z]+"], kwargs: {timeout: "[0-9]*"}}'; repeatable
         #[arg(long = "call", value_name = "YAML", value_parser = call_pattern)]
         calls: Vec<CallPattern>,
-        /// A glob of minions that an operator may reach, and that it or a viewer may read about; repeatable. A viewer without any reads
-        /// about all
+        /// A glob of minions that an operator may reach, and that it or a viewer may read about;
+        /// repeatable. A viewer without any reads about all
         #[arg(long = "target", value_name = "GLOB")]
         targets: Vec<String>,
-        /// Of an operator: where it may push, as files/base or 'pillar/dev-*'; with + first, also by force; repeatable
+        /// Of an operator: where it may push, as files/base or 'pillar/dev-*'; with + first, also
+        /// by force; repeatable
         #[arg(long, value_name = "TREE/GLOB")]
         push: Vec<String>,
         /// How long it is good for, at most 366d
@@ -60,10 +61,20 @@ pub enum TokenCommand {
 pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         TokenCommand::Create { name, role, functions, calls, targets, push, ttl } => {
-            // Drawn here: the secret never travels, and asking several masters for it makes one token.
+            // Drawn here: the secret never travels, and asking several masters for it makes one
+            // token.
             let token = ApiToken::from_random(session.client.draw());
             let brought = Some(ClientToken { id: token.id, public_key: token.public_key() });
-            let body = TokenRequest { name, role, functions, calls, targets, push, ttl_ms: cast::millis(ttl), client_token: brought };
+            let body = TokenRequest {
+                name,
+                role,
+                functions,
+                calls,
+                targets,
+                push,
+                ttl_ms: cast::millis(ttl),
+                client_token: brought,
+            };
             let answer = session.client.post("/v1/tokens", &body).await?;
             let made: NewToken = session.fresh(answer)?;
             let name = made.record.name.clone();
@@ -71,8 +82,9 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             session.screen.show(&Made(NewToken { token: Some(token.text()), ..made }))?;
             if session.screen.format() == Format::Nested {
                 session.screen.note(&format!(
-                    "This is the token {name}, good until {expires}. It is shown once: keep it in a file of mode 0600 and \
-                     name that with --token-file."
+                    "This is the token {name}, good until {expires}. \
+                     It is shown once: keep it in a file of mode 0600 and name that with \
+                     --token-file."
                 ))?;
             }
         }
@@ -84,7 +96,9 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         TokenCommand::Revoke { token } => {
             let answer = session.client.delete(&format!("/v1/tokens/{}", segment(&token))).await?;
             let gone: TokenRecord = session.fresh(answer)?;
-            session.screen.note(&format!("The token {} ({}) is no longer valid.", gone.name, gone.id))?;
+            session
+                .screen
+                .note(&format!("The token {} ({}) is no longer valid.", gone.name, gone.id))?;
             session.screen.show(&Tokens(vec![gone]))?;
         }
         TokenCommand::Whoami => {
@@ -104,7 +118,8 @@ fn rights(grant: &Grant) -> String {
 
 fn call_pattern(text: &str) -> Result<CallPattern, String> {
     let form = "{function: GLOB, args: [REGEX, …], kwargs: {NAME: REGEX}}";
-    serde_saphyr::from_str(text).map_err(|error| format!("{}; write {form}", error.without_snippet()))
+    serde_saphyr::from_str(text)
+        .map_err(|error| format!("{}; write {form}", error.without_snippet()))
 }
 
 /// A token that was made: on stdout alone, so that it can be piped.
@@ -144,7 +159,8 @@ impl Page for Tokens {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "MADE BY"]);
+        let mut table =
+            Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "MADE BY"]);
         for TokenRecord { id, name, grant, created_by, expires, created: _ } in &self.0 {
             let functions = rights(grant);
             let targets = grant.targets.join(",");

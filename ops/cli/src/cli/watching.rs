@@ -1,7 +1,8 @@
 //! `--watch`: a read that is repeated until Ctrl-C.
 //!
-//! On a terminal every answer stands where the one before stood. Elsewhere each follows the last: with json and yaml as one
-//! document after the other (yaml's separated by `---`), with ndjson as further lines.
+//! On a terminal every answer stands where the one before stood. Elsewhere each follows the last:
+//! with json and yaml as one document after the other (yaml's separated by `---`), with ndjson as
+//! further lines.
 
 use super::cluster::ClusterCommand;
 use super::config::ConfigCommand;
@@ -23,8 +24,8 @@ use tokio::time::sleep;
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// Why a command is not repeated.
-const NO_READ: &str = "--watch repeats what only reads and ends: lists, show, get, status, forecast, why, audit, doctor, plan, \
-    report";
+const NO_READ: &str = "--watch repeats what only reads and ends: lists, show, get, status, \
+                       forecast, why, audit, doctor, plan, report";
 
 /// Whether a command only reads, and ends by itself.
 pub(super) fn is_read(command: &Asking) -> bool {
@@ -38,7 +39,10 @@ pub(super) fn is_read(command: &Asking) -> bool {
             | Asking::Enrolment(super::enrolment::EnrolmentCommand::List)
             | Asking::Key(KeyCommand::List { .. } | KeyCommand::Show(_))
             | Asking::Job(
-                JobCommand::List { .. } | JobCommand::Active | JobCommand::Show { .. } | JobCommand::Why { .. }
+                JobCommand::List { .. }
+                    | JobCommand::Active
+                    | JobCommand::Show { .. }
+                    | JobCommand::Why { .. }
             )
             | Asking::Minion(MinionCommand::List { .. } | MinionCommand::Show { .. })
             | Asking::Cluster(
@@ -51,9 +55,13 @@ pub(super) fn is_read(command: &Asking) -> bool {
     )
 }
 
-/// The same of one that asks by itself. What it reads has to be able to change: an archive and a list of scenarios do not.
+/// The same of one that asks by itself. What it reads has to be able to change: an archive and a
+/// list of scenarios do not.
 pub(super) fn is_look(command: &Command) -> bool {
-    matches!(command, Command::Doctor(_) | Command::Drill(DrillCommand::Plan(_) | DrillCommand::Report { .. }))
+    matches!(
+        command,
+        Command::Doctor(_) | Command::Drill(DrillCommand::Plan(_) | DrillCommand::Report { .. })
+    )
 }
 
 /// Repeats a read until Ctrl-C. `again` gives the command anew.
@@ -143,7 +151,10 @@ mod tests {
     fn every_read_can_be_watched_and_nothing_else() {
         let is_watched = |line: &str| {
             let words = std::iter::once("saltern").chain(line.split(' '));
-            match Cli::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).command {
+            match Cli::try_parse_from(words)
+                .unwrap_or_else(|error| panic!("{line}: {error}"))
+                .command
+            {
                 Command::Asks(command) => is_read(&command),
                 command => is_look(&command),
             }

@@ -1,6 +1,7 @@
 //! Salt's outputters: a value as `--out` asks for it, to the byte.
 //!
-//! Pure. `json` and `raw` follow Python, whose programs read them: `, ` and `: ` in one line, `True` and `None` in `raw`.
+//! Pure. `json` and `raw` follow Python, whose programs read them: `, ` and `: ` in one line,
+//! `True` and `None` in `raw`.
 
 use crate::output::highstate::Highstate;
 use crate::output::json::visible;
@@ -64,7 +65,11 @@ impl Form {
                 nested::entry(name, value, if failed { nested::FAILED } else { nested::SALT })
             }
             Outputter::Txt => text_lines(name, value),
-            Outputter::Json | Outputter::Yaml | Outputter::Raw | Outputter::NewlineValuesOnly | Outputter::Quiet => {
+            Outputter::Json
+            | Outputter::Yaml
+            | Outputter::Raw
+            | Outputter::NewlineValuesOnly
+            | Outputter::Quiet => {
                 let map: Map = [(name.to_owned(), value.clone())].into_iter().collect();
                 self.value(&map.into())
             }
@@ -75,16 +80,23 @@ impl Form {
     pub fn value(self, value: &Value) -> String {
         match self.outputter {
             Outputter::Nested | Outputter::Highstate => match value.as_object() {
-                Some(map) => {
-                    BTreeMap::from_iter(map).iter().map(|(name, value)| self.entry(name, value, false)).collect()
-                }
+                Some(map) => BTreeMap::from_iter(map)
+                    .iter()
+                    .map(|(name, value)| self.entry(name, value, false))
+                    .collect(),
                 None => nested::text(value, nested::SALT),
             },
             Outputter::Json => json(value, self.indent.unwrap_or(4)),
             Outputter::Yaml => yaml::text(value),
             Outputter::Txt => match value {
-                Value::Object(map) => map.iter().map(|(name, value)| text_lines(name, value)).collect(),
-                Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
+                Value::Object(map) => {
+                    map.iter().map(|(name, value)| text_lines(name, value)).collect()
+                }
+                Value::Null
+                | Value::Bool(_)
+                | Value::Number(_)
+                | Value::String(_)
+                | Value::Array(_) => {
                     format!("{}\n", plain(value))
                 }
             },
@@ -108,7 +120,8 @@ pub fn json(value: &Value, indent: i32) -> String {
     };
     match written {
         Ok(()) => visible(&String::from_utf8_lossy(&bytes)) + "\n",
-        // A Vec takes every byte and a Value has no unrepresentable part; the compact form cannot fail either.
+        // A Vec takes every byte and a Value has no unrepresentable part; the compact form cannot
+        // fail either.
         Err(_) => format!("{value}\n"),
     }
 }
@@ -117,11 +130,19 @@ pub fn json(value: &Value, indent: i32) -> String {
 struct Spaced;
 
 impl Formatter for Spaced {
-    fn begin_array_value<W: ?Sized + io::Write>(&mut self, writer: &mut W, first: bool) -> io::Result<()> {
+    fn begin_array_value<W: ?Sized + io::Write>(
+        &mut self,
+        writer: &mut W,
+        first: bool,
+    ) -> io::Result<()> {
         if first { Ok(()) } else { writer.write_all(b", ") }
     }
 
-    fn begin_object_key<W: ?Sized + io::Write>(&mut self, writer: &mut W, first: bool) -> io::Result<()> {
+    fn begin_object_key<W: ?Sized + io::Write>(
+        &mut self,
+        writer: &mut W,
+        first: bool,
+    ) -> io::Result<()> {
         if first { Ok(()) } else { writer.write_all(b", ") }
     }
 
@@ -134,9 +155,10 @@ impl Formatter for Spaced {
 /// `name: line` for every line of a text, or for a value in Python's form.
 fn text_lines(name: &str, value: &Value) -> String {
     match value {
-        Value::String(text) => {
-            text.split('\n').map(|line| format!("{}: {}\n", style::clean(name), style::clean(line))).collect()
-        }
+        Value::String(text) => text
+            .split('\n')
+            .map(|line| format!("{}: {}\n", style::clean(name), style::clean(line)))
+            .collect(),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
             format!("{}: {}\n", style::clean(name), repr(value))
         }
@@ -147,7 +169,9 @@ fn values_only(value: &Value) -> String {
     match value {
         Value::Object(map) => map.values().map(values_only).collect(),
         Value::Array(items) => items.iter().map(values_only).collect(),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => format!("{}\n", plain(value)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+            format!("{}\n", plain(value))
+        }
     }
 }
 
@@ -155,7 +179,9 @@ fn values_only(value: &Value) -> String {
 fn plain(value: &Value) -> String {
     match value {
         Value::String(text) => text.split('\n').map(style::clean).collect::<Vec<_>>().join("\n"),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => repr(value),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
+            repr(value)
+        }
     }
 }
 
@@ -165,7 +191,11 @@ mod tests {
     use serde_json::json;
 
     fn check(outputter: Outputter, indent: Option<i32>, value: &Value, expect: &str) {
-        assert_eq!(style::plain(&Form { outputter, indent, states: None }.value(value)), expect, "{outputter:?}");
+        assert_eq!(
+            style::plain(&Form { outputter, indent, states: None }.value(value)),
+            expect,
+            "{outputter:?}"
+        );
     }
 
     #[test]
@@ -173,20 +203,41 @@ mod tests {
         let value = json!({"web-a": {"up": [true, null], "it's": "a\nb"}});
         check(Outputter::Nested, None, &json!({"web-a": true}), "web-a:\n    True\n");
         check(Outputter::Json, None, &json!({"web-a": true}), "{\n    \"web-a\": true\n}\n");
-        check(Outputter::Json, Some(2), &json!({"web-a": [1]}), "{\n  \"web-a\": [\n    1\n  ]\n}\n");
+        check(
+            Outputter::Json,
+            Some(2),
+            &json!({"web-a": [1]}),
+            "{\n  \"web-a\": [\n    1\n  ]\n}\n",
+        );
         let line = "{\"web-a\": {\"up\": [true, null], \"it's\": \"a\\nb\"}}\n";
         check(Outputter::Json, Some(-1), &value, line);
         check(Outputter::Yaml, None, &json!({"web-a": true}), "web-a: true\n");
         check(Outputter::Raw, None, &value, "{'web-a': {'up': [True, None], \"it's\": 'a\\nb'}}\n");
-        check(Outputter::Txt, None, &json!({"web-a": "a\nb", "web-b": 1}), "web-a: a\nweb-a: b\nweb-b: 1\n");
-        check(Outputter::NewlineValuesOnly, None, &json!({"web-a": "x", "web-b": [1, true]}), "x\n1\nTrue\n");
+        check(
+            Outputter::Txt,
+            None,
+            &json!({"web-a": "a\nb", "web-b": 1}),
+            "web-a: a\nweb-a: b\nweb-b: 1\n",
+        );
+        check(
+            Outputter::NewlineValuesOnly,
+            None,
+            &json!({"web-a": "x", "web-b": [1, true]}),
+            "x\n1\nTrue\n",
+        );
         check(Outputter::Quiet, None, &value, "");
     }
 
     #[test]
     fn what_a_minion_returned_does_not_steer_the_terminal() {
-        for outputter in [Outputter::Txt, Outputter::Raw, Outputter::NewlineValuesOnly, Outputter::Json] {
-            let text = Form { outputter, ..Form::default() }.entry("web-a", &json!("\u{1b}]0;title\u{7}"), false);
+        for outputter in
+            [Outputter::Txt, Outputter::Raw, Outputter::NewlineValuesOnly, Outputter::Json]
+        {
+            let text = Form { outputter, ..Form::default() }.entry(
+                "web-a",
+                &json!("\u{1b}]0;title\u{7}"),
+                false,
+            );
             assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{outputter:?}: {text:?}");
         }
     }

@@ -1,4 +1,5 @@
-//! Called as `salt`, `salt-key`, `salt-run`, `salt-cp` or `salt-call`, the program takes Salt's flags and prints Salt's output.
+//! Called as `salt`, `salt-key`, `salt-run`, `salt-cp` or `salt-call`, the program takes Salt's
+//! flags and prints Salt's output.
 //!
 //! ```text
 //!   argv[0] ─▶ of() ─▶ salt · salt_key · salt_run · salt_call      one module for each command: flags, questions, exit code
@@ -7,12 +8,11 @@
 //!                           form: --out, as Salt's outputters write      pure: values in, text out
 //! ```
 //!
-//! Nothing is configured here: the masters are those of `SALTERN_SERVER` and its companions, or the socket of this machine.
-//! `ops/docs/reference/differences-from-salt.md` lists the intended differences from Salt. The
-//! tests read that page: our output equals each transcript of stock Salt byte for byte, unless the
-//! page gives a replacement.
-//! A flag of Salt that means nothing here is refused with the reason out of
-//! [`UnsupportedFlag`], never ignored.
+//! Nothing is configured here: the masters are those of `SALTERN_SERVER` and its companions, or the
+//! socket of this machine. `ops/docs/reference/differences-from-salt.md` lists the intended
+//! differences from Salt. The tests read that page: our output equals each transcript of stock Salt
+//! byte for byte, unless the page gives a replacement. A flag of Salt that means nothing here is
+//! refused with the reason out of [`UnsupportedFlag`], never ignored.
 //!
 //! **It refuses** to be more than the five: a Salt command has no words of its own.
 
@@ -49,7 +49,8 @@ pub enum SaltCommand {
 
 impl SaltCommand {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::Salt, Self::SaltKey, Self::SaltRun, Self::SaltCall, Self::SaltCp];
+    pub const ALL: [Self; 5] =
+        [Self::Salt, Self::SaltKey, Self::SaltRun, Self::SaltCall, Self::SaltCp];
 
     /// The name that it is called by.
     pub fn name(self) -> &'static str {
@@ -103,7 +104,16 @@ pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
         instead: "there is no Salt configuration here: name masters in SALTERN_SERVER",
     },
     UnsupportedFlag {
-        flags: &["-a", "--auth", "--eauth", "--external-auth", "-T", "--make-token", "--username", "--password"],
+        flags: &[
+            "-a",
+            "--auth",
+            "--eauth",
+            "--external-auth",
+            "-T",
+            "--make-token",
+            "--username",
+            "--password",
+        ],
         instead: "a token proves who asks: SALTERN_TOKEN_FILE",
     },
     UnsupportedFlag { flags: &["-V", "--versions-report"], instead: "use --version" },
@@ -121,7 +131,12 @@ pub fn of(argument: &str) -> Option<SaltCommand> {
 #[derive(Debug, Clone, clap::Args)]
 pub struct Common {
     /// How the result is written
-    #[arg(long = "out", visible_alias = "output", value_name = "OUTPUTTER", help_heading = "Output Options")]
+    #[arg(
+        long = "out",
+        visible_alias = "output",
+        value_name = "OUTPUTTER",
+        help_heading = "Output Options"
+    )]
     pub out: Option<form::Outputter>,
     /// Indent by so many; negative: one line
     #[arg(
@@ -133,10 +148,20 @@ pub struct Common {
     )]
     pub out_indent: Option<i32>,
     /// Write the result to this file
-    #[arg(long, visible_alias = "output-file", value_name = "FILE", help_heading = "Output Options")]
+    #[arg(
+        long,
+        visible_alias = "output-file",
+        value_name = "FILE",
+        help_heading = "Output Options"
+    )]
     pub out_file: Option<std::path::PathBuf>,
     /// Append to that file
-    #[arg(long, visible_alias = "output-file-append", requires = "out_file", help_heading = "Output Options")]
+    #[arg(
+        long,
+        visible_alias = "output-file-append",
+        requires = "out_file",
+        help_heading = "Output Options"
+    )]
     pub out_file_append: bool,
     /// How the returns of state runs are shown.
     #[command(flatten)]
@@ -145,7 +170,12 @@ pub struct Common {
     #[arg(long, visible_alias = "no-colour", help_heading = "Output Options")]
     pub no_color: bool,
     /// Colours also where there is no terminal
-    #[arg(long, visible_alias = "force-colour", conflicts_with = "no_color", help_heading = "Output Options")]
+    #[arg(
+        long,
+        visible_alias = "force-colour",
+        conflicts_with = "no_color",
+        help_heading = "Output Options"
+    )]
     pub force_color: bool,
     /// With info, salt-call names each state as it begins; the other programs log nothing
     #[arg(short, long, value_name = "LEVEL", help_heading = "Logging Options")]
@@ -166,7 +196,11 @@ impl Common {
 
     /// Prints words for people: among the data as Salt does, unless that is JSON.
     fn say(&self, words: &str, session: &mut Session) -> std::io::Result<()> {
-        if self.is_json() { session.screen.note(words) } else { session.screen.data(&format!("{words}\n")) }
+        if self.is_json() {
+            session.screen.note(words)
+        } else {
+            session.screen.data(&format!("{words}\n"))
+        }
     }
 
     /// Prints the JSON document, if one is wanted, of a command that otherwise prints words only.
@@ -193,10 +227,23 @@ impl Common {
         };
         let Some(path) = &self.out_file else { return Ok(Screen::standard(Format::Nested, when)) };
         let mut options = std::fs::OpenOptions::new();
-        options.create(true).write(true).append(self.out_file_append).truncate(!self.out_file_append);
-        let input = |error: std::io::Error| CliError::Input { path: path.clone(), cause: error.to_string() };
+        options
+            .create(true)
+            .write(true)
+            .append(self.out_file_append)
+            .truncate(!self.out_file_append);
+        let input = |error: std::io::Error| CliError::Input {
+            path: path.clone(),
+            cause: error.to_string(),
+        };
         let file = options.open(path).map_err(input)?;
-        Ok(Screen::new(Box::new(file), Box::new(std::io::stderr()), Format::Nested, self.force_color, false))
+        Ok(Screen::new(
+            Box::new(file),
+            Box::new(std::io::stderr()),
+            Format::Nested,
+            self.force_color,
+            false,
+        ))
     }
 }
 
@@ -211,12 +258,17 @@ struct Surroundings {
 /// A session with the masters that the environment names.
 fn session(common: &Common, entropy: Arc<dyn Entropy>) -> Result<Session, CliError> {
     let read = Surroundings::try_parse_from(["saltern"]);
-    let Surroundings { global } = read.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
+    let Surroundings { global } =
+        read.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
     Ok(Session::new(global.client(entropy)?, common.screen()?))
 }
 
 /// Carries out a command line and gives the process's exit code.
-pub async fn main(salt_command: SaltCommand, arguments: Vec<OsString>, entropy: Arc<dyn Entropy>) -> u8 {
+pub async fn main(
+    salt_command: SaltCommand,
+    arguments: Vec<OsString>,
+    entropy: Arc<dyn Entropy>,
+) -> u8 {
     let matches = match salt_command.command().try_get_matches_from(arguments) {
         Ok(matches) => matches,
         Err(error) => return complain(salt_command, &error),
@@ -244,7 +296,8 @@ async fn run<A: FromArgMatches + AsRef<Common>>(
     entropy: Arc<dyn Entropy>,
     verb: impl AsyncFnOnce(A, &mut Session) -> Result<u8, CliError>,
 ) -> Result<u8, CliError> {
-    let arguments = A::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
+    let arguments =
+        A::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
     let mut session = session(arguments.as_ref(), entropy)?;
     verb(arguments, &mut session).await
 }
@@ -266,7 +319,11 @@ fn complain(salt_command: SaltCommand, error: &clap::Error) -> u8 {
 /// The reason why a flag of Salt's is refused.
 pub fn refused(salt_command: SaltCommand, flag: &str) -> Option<&'static UnsupportedFlag> {
     let flag = flag.split('=').next().unwrap_or(flag);
-    salt_command.refused().iter().chain(REFUSED_BY_ALL).find(|refused| refused.flags.contains(&flag))
+    salt_command
+        .refused()
+        .iter()
+        .chain(REFUSED_BY_ALL)
+        .find(|refused| refused.flags.contains(&flag))
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! `salt TARGET FUNCTION …`: flags and words of Salt's own program; [`super::form`] writes the values.
+//! `salt TARGET FUNCTION …`: flags and words of Salt's own program; [`super::form`] writes the
+//! values.
 //!
-//! A job is submitted, followed and accounted for as [`crate::cli`] does it. Only a minion that has not answered at the end of
-//! `--timeout`, and may still be running it, is waited for longer: Salt asks those minions with `saltutil.find_job`, the truth
-//! knows it without asking.
+//! A job is submitted, followed and accounted for as [`crate::cli`] does it. Only a minion that has
+//! not answered at the end of `--timeout`, and may still be running it, is waited for longer: Salt
+//! asks those minions with `saltutil.find_job`, the truth knows it without asking.
 
 use super::form::{Form, Outputter};
 use super::{Common, UnsupportedFlag};
@@ -10,9 +11,9 @@ use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
 use crate::cli::tally::{Step, Tally};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use saltern_wire::api::{ApiErrorCode, Missing, Presence, ReturnView, Submit, Submitted};
+use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{JobId, Map, MinionId, Value};
 use serde_json::json;
@@ -25,26 +26,48 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         flags: &["-P", "--grain-pcre", "-N", "--nodegroup", "-S", "--ipcidr", "-R", "--range"],
         instead: "target by glob, -E, -L, -G, -I, -J or -C",
     },
-    UnsupportedFlag { flags: &["-H", "--hosts", "--ssh", "--roster"], instead: "there is no salt-ssh" },
+    UnsupportedFlag {
+        flags: &["-H", "--hosts", "--ssh", "--roster"],
+        instead: "there is no salt-ssh",
+    },
     UnsupportedFlag {
         flags: &["--return", "--return_config", "--return_kwargs"],
-        instead: "returns are kept in the cluster: salt-run jobs.lookup_jid, or follow salt-run state.event",
+        instead: "returns are kept in the cluster: salt-run jobs.lookup_jid, \
+                  or follow salt-run state.event",
     },
     UnsupportedFlag { flags: &["--metadata"], instead: "jobs carry no metadata" },
-    UnsupportedFlag { flags: &["--module-executors", "--executor-opts"], instead: "every job has a supervisor of its own" },
-    UnsupportedFlag { flags: &["--args-stdin", "--args-separator", "--no-parse"], instead: "write arguments as words" },
+    UnsupportedFlag {
+        flags: &["--module-executors", "--executor-opts"],
+        instead: "every job has a supervisor of its own",
+    },
+    UnsupportedFlag {
+        flags: &["--args-stdin", "--args-separator", "--no-parse"],
+        instead: "write arguments as words",
+    },
     UnsupportedFlag {
         flags: &["--batch-safe-limit", "--batch-safe-size"],
         instead: "use -b; a batch goes on without this terminal",
     },
-    UnsupportedFlag { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
-    UnsupportedFlag { flags: &["--start-event"], instead: "saltern job why JID MINION says who has accepted a job" },
+    UnsupportedFlag {
+        flags: &["-d", "--doc", "--documentation"],
+        instead: "run the function sys.doc",
+    },
+    UnsupportedFlag {
+        flags: &["--start-event"],
+        instead: "saltern job why JID MINION says who has accepted a job",
+    },
     UnsupportedFlag {
         flags: &["--preview-target"],
         instead: "saltern minion list and saltern minion show say what a target meets",
     },
-    UnsupportedFlag { flags: &["-p", "--progress"], instead: "follow a batch with -v, or the cluster with saltern top" },
-    UnsupportedFlag { flags: &["-g", "--gather-job-timeout"], instead: "who still runs a job is known without asking" },
+    UnsupportedFlag {
+        flags: &["-p", "--progress"],
+        instead: "follow a batch with -v, or the cluster with saltern top",
+    },
+    UnsupportedFlag {
+        flags: &["-g", "--gather-job-timeout"],
+        instead: "who still runs a job is known without asking",
+    },
 ];
 
 /// What the program takes.
@@ -56,7 +79,8 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     override_usage = "salt [options] '<target>' <function> [arguments]",
     about = "Salt's command line for a Saltern cluster: run functions on many machines in parallel",
     after_help = "Example:\n  salt 'web-*' cmd.run 'systemctl restart nginx' -b 10%\n\n\
-                  The masters are those of SALTERN_SERVER, or the socket of this machine. What differs from Salt on\n\
+                  The masters are those of SALTERN_SERVER, or the socket of this machine. \
+                  What differs from Salt on\n\
                   purpose: /usr/share/doc/saltern/differences-from-salt.md"
 )]
 pub struct Arguments {
@@ -143,7 +167,13 @@ impl Arguments {
             (false, false, false, false) => TargetKind::Glob,
         };
         // Salt's lists may have blanks between the names.
-        let names = || self.expression.split([',', ' ']).filter(|name| !name.is_empty()).collect::<Vec<_>>().join(",");
+        let names = || {
+            self.expression
+                .split([',', ' '])
+                .filter(|name| !name.is_empty())
+                .collect::<Vec<_>>()
+                .join(",")
+        };
         let expression = if kind == TargetKind::List { names() } else { self.expression.clone() };
         let target = Target { kind, expression };
         match target.job_matcher(&mut Budget::full()) {
@@ -154,8 +184,9 @@ impl Arguments {
 
     fn submit(&self) -> Result<Submit, CliError> {
         let wait_s = self.batch_wait.unwrap_or(0.0);
-        let wait = Duration::try_from_secs_f64(wait_s)
-            .map_err(|_| CliError::Usage(format!("--batch-wait {wait_s} is not a time: give seconds, 0 or more")))?;
+        let wait = Duration::try_from_secs_f64(wait_s).map_err(|_| {
+            CliError::Usage(format!("--batch-wait {wait_s} is not a time: give seconds, 0 or more"))
+        })?;
         let wait_ms = cast::millis(wait);
         Ok(Submit {
             target: self.target()?,
@@ -184,9 +215,10 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
     let submit = arguments.submit()?;
     let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
-            arguments
-                .common
-                .say("No minions matched the target. No command was sent, no jid was assigned.", session)?;
+            arguments.common.say(
+                "No minions matched the target. No command was sent, no jid was assigned.",
+                session,
+            )?;
             arguments.common.document(&json!({}), session)?;
             lookup::report_unmatched(&lookup::unmatched(&submit.target, session).await?, session)?;
             session.screen.error("No return received")?;
@@ -201,7 +233,11 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
 }
 
 /// Everything after the submission.
-async fn attend(arguments: &Arguments, submitted: Submitted, session: &mut Session) -> Result<u8, CliError> {
+async fn attend(
+    arguments: &Arguments,
+    submitted: Submitted,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let jid = submitted.jid;
     if arguments.no_wait {
         arguments.common.say(&format!("Executed command with job ID: {jid}"), session)?;
@@ -209,12 +245,15 @@ async fn attend(arguments: &Arguments, submitted: Submitted, session: &mut Sessi
         return lookup::report_unmatched(&submitted.unmatched, session);
     }
     if arguments.verbose {
-        arguments.common.say(&format!("Executing job with jid {jid}\n{}\n", "-".repeat(43)), session)?;
+        arguments
+            .common
+            .say(&format!("Executing job with jid {jid}\n{}\n", "-".repeat(43)), session)?;
     } else if arguments.show_jid {
         arguments.common.say(&format!("jid: {jid}"), session)?;
     }
     let mut tally = Tally::new(arguments.function.clone(), submitted);
-    let followed = follow(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
+    let followed =
+        follow(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
     let Some(broken_off) = followed.transpose() else { return report(arguments, &tally, session) };
     if arguments.at_end {
         tally.handle_silence("it was not waited for");
@@ -222,14 +261,18 @@ async fn attend(arguments: &Arguments, submitted: Submitted, session: &mut Sessi
     }
     let code = broken_off?;
     session.screen.note(&format!(
-        "\nExiting gracefully on Ctrl-c\nThis job's jid is: {jid}\nThe minions may not have all finished running and \
-         any remaining minions will return upon completion. To look up the return data for this job later, run the \
-         following command:\n\nsalt-run jobs.lookup_jid {jid}"
+        "\n\
+         Exiting gracefully on Ctrl-c\n\
+         This job's jid is: {jid}\n\
+         The minions may not have all finished running and any remaining minions will return upon \
+         completion. To look up the return data for this job later, run the following command:\n\n\
+         salt-run jobs.lookup_jid {jid}"
     ))?;
     Ok(code)
 }
 
-/// Follows the job to its end, or until no missing minion runs it any more; the code to end with if it was not waited for.
+/// Follows the job to its end, or until no missing minion runs it any more; the code to end with if
+/// it was not waited for.
 async fn follow(
     arguments: &Arguments,
     patience: Duration,
@@ -282,26 +325,44 @@ fn is_running(missing: &Missing) -> bool {
 }
 
 /// Asks for the whole job, and takes in and shows what no event has told.
-async fn look_up(arguments: &Arguments, tally: &mut Tally, session: &mut Session) -> Result<(), CliError> {
+async fn look_up(
+    arguments: &Arguments,
+    tally: &mut Tally,
+    session: &mut Session,
+) -> Result<(), CliError> {
     for minion in lookup::catch_up(tally, session).await? {
         show_return(&minion, arguments, tally, session)?;
     }
     Ok(())
 }
 
-/// Whose turn has come since it was asked last. Who has returned already is called beside its return.
+/// Whose turn has come since it was asked last. Who has returned already is called beside its
+/// return.
 async fn turns(
     called: &mut BTreeSet<MinionId>,
     tally: &Tally,
     session: &mut Session,
 ) -> Result<Vec<MinionId>, CliError> {
     let mut at_work = lookup::outline(tally.jid, session).await?.missing;
-    at_work.retain(|missing| !matches!(missing.state, Progress::Held | Progress::Skipped | Progress::Killed));
-    Ok(at_work.into_iter().map(|missing| missing.minion).filter(|minion| called.insert(minion.clone())).collect())
+    at_work.retain(|missing| {
+        !matches!(missing.state, Progress::Held | Progress::Skipped | Progress::Killed)
+    });
+    Ok(at_work
+        .into_iter()
+        .map(|missing| missing.minion)
+        .filter(|minion| called.insert(minion.clone()))
+        .collect())
 }
 
-fn show_return(minion: &MinionId, arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result<(), CliError> {
-    let Some(view) = tally.returns().get(minion).filter(|_| !arguments.at_end) else { return Ok(()) };
+fn show_return(
+    minion: &MinionId,
+    arguments: &Arguments,
+    tally: &Tally,
+    session: &mut Session,
+) -> Result<(), CliError> {
+    let Some(view) = tally.returns().get(minion).filter(|_| !arguments.at_end) else {
+        return Ok(());
+    };
     Ok(session.screen.data(&arguments.paper().returned(tally.jid, minion, view))?)
 }
 
@@ -312,7 +373,9 @@ fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result
     if arguments.at_end {
         session.screen.data(&paper.together(tally))?;
     } else {
-        session.screen.data(&missing.iter().map(|missing| paper.missing(tally.jid, missing)).collect::<String>())?;
+        session.screen.data(
+            &missing.iter().map(|missing| paper.missing(tally.jid, missing)).collect::<String>(),
+        )?;
     }
     if arguments.summary && arguments.common.out.is_none_or(|out| out == Outputter::Nested) {
         session.screen.data(&tally.summary())?;
@@ -321,10 +384,16 @@ fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result
         session.screen.error("Minions returned with non-zero exit code")?;
     }
     if !missing.is_empty() && (!paper.tells_missing || arguments.at_end) {
-        let names: Vec<String> =
-            missing.iter().map(|missing| format!("{} ({})", missing.minion, missing.reason)).collect();
+        let names: Vec<String> = missing
+            .iter()
+            .map(|missing| format!("{} ({})", missing.minion, missing.reason))
+            .collect();
         let all = tally.returns().len() + missing.len();
-        session.screen.error(&format!("{} of {all} minions did not return: {}", missing.len(), names.join(", ")))?;
+        session.screen.error(&format!(
+            "{} of {all} minions did not return: {}",
+            missing.len(),
+            names.join(", ")
+        ))?;
     }
     Ok(tally.exit_code())
 }
@@ -368,10 +437,15 @@ impl Paper {
 
     /// Everything at the end. JSON and its like hold what returned and nothing else, as Salt's do.
     fn together(&self, tally: &Tally) -> String {
-        let mut map: Map =
-            tally.returns().iter().map(|(minion, view)| (minion.to_string(), view.value.clone())).collect();
+        let mut map: Map = tally
+            .returns()
+            .iter()
+            .map(|(minion, view)| (minion.to_string(), view.value.clone()))
+            .collect();
         if self.form.outputter == Outputter::Nested && self.tells_missing {
-            let entry = |missing: &Missing| (missing.minion.to_string(), missing_text(tally.jid, missing).into());
+            let entry = |missing: &Missing| {
+                (missing.minion.to_string(), missing_text(tally.jid, missing).into())
+            };
             map.extend(tally.missing().iter().map(entry));
         }
         self.form.value(&map.into())
@@ -380,12 +454,18 @@ impl Paper {
 
 /// Salt's words about a minion that did not return, and why.
 fn missing_text(jid: JobId, missing: &Missing) -> String {
-    let word = if missing.presence == Some(Presence::Disconnected) { "Not connected" } else { "No response" };
+    let word = if missing.presence == Some(Presence::Disconnected) {
+        "Not connected"
+    } else {
+        "No response"
+    };
     let first = format!("Minion did not return. [{word}]\nWhy: {}", missing.reason);
     match missing.state {
         Progress::Waiting | Progress::Accepted | Progress::Held => format!(
-            "{first}\nThe minions may not have all finished running and any remaining minions will return upon \
-             completion. To look up the return data for this job later, run the following command:\n\n\
+            "{first}\n\
+             The minions may not have all finished running and any remaining minions will return \
+             upon completion. To look up the return data for this job later, \
+             run the following command:\n\n\
              salt-run jobs.lookup_jid {jid}"
         ),
         Progress::Returned

@@ -1,6 +1,8 @@
-//! `salt-call FUNCTION …`: runs a function on this machine, through the program `saltern-minion` that is installed on it.
+//! `salt-call FUNCTION …`: runs a function on this machine, through the program `saltern-minion`
+//! that is installed on it.
 //!
-//! Files, pillar and the mine come through the running minion from its master, or with `--local` from this host.
+//! Files, pillar and the mine come through the running minion from its master, or with `--local`
+//! from this host.
 
 use super::{Common, UnsupportedFlag};
 use crate::cli::CliError;
@@ -13,12 +15,27 @@ use std::process::Stdio;
 /// Salt's flags that mean nothing here.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag { flags: &["-g", "--grains"], instead: "run the function grains.items" },
-    UnsupportedFlag { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
-    UnsupportedFlag { flags: &["-m", "--module-dirs", "--states-dir"], instead: "the functions are part of the program" },
-    UnsupportedFlag { flags: &["--return", "--metadata", "--set-metadata"], instead: "nothing is recorded of a local call" },
+    UnsupportedFlag {
+        flags: &["-d", "--doc", "--documentation"],
+        instead: "run the function sys.doc",
+    },
+    UnsupportedFlag {
+        flags: &["-m", "--module-dirs", "--states-dir"],
+        instead: "the functions are part of the program",
+    },
+    UnsupportedFlag {
+        flags: &["--return", "--metadata", "--set-metadata"],
+        instead: "nothing is recorded of a local call",
+    },
     UnsupportedFlag { flags: &["--master"], instead: "the running minion chooses the master" },
-    UnsupportedFlag { flags: &["--refresh-grains-cache", "--skip-grains"], instead: "grains are read anew every time" },
-    UnsupportedFlag { flags: &["--no-return-event"], instead: "nothing is recorded of a local call" },
+    UnsupportedFlag {
+        flags: &["--refresh-grains-cache", "--skip-grains"],
+        instead: "grains are read anew every time",
+    },
+    UnsupportedFlag {
+        flags: &["--no-return-event"],
+        instead: "nothing is recorded of a local call",
+    },
 ];
 
 /// What the program takes.
@@ -57,7 +74,8 @@ pub struct Arguments {
 
 /// Carries it out.
 pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
-    let arguments = Arguments::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
+    let arguments =
+        Arguments::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
     let mut screen = arguments.common.screen()?;
     let program = minion_program();
     let mut command = tokio::process::Command::new(&program);
@@ -65,7 +83,9 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     if let Some(id) = &arguments.id {
         command.args(["--id", id]);
     }
-    for (flag, dirs) in [("--file-root", &arguments.file_root), ("--pillar-root", &arguments.pillar_root)] {
+    for (flag, dirs) in
+        [("--file-root", &arguments.file_root), ("--pillar-root", &arguments.pillar_root)]
+    {
         command.args(dirs.iter().flat_map(|dir| [flag.as_ref(), dir.as_os_str()]));
     }
     command.args(arguments.local.then_some("--local"));
@@ -75,18 +95,27 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     // `output` would take stderr away from the operator.
     let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|error| {
-        let cause = format!("{error}; salt-call needs the program saltern-minion (package saltern-minion)");
+        let cause =
+            format!("{error}; salt-call needs the program saltern-minion (package saltern-minion)");
         CliError::Input { path: program.clone(), cause }
     })?;
-    let code = output.status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(crate::cli::EXIT_INTERNAL);
+    let code = output
+        .status
+        .code()
+        .and_then(|code| u8::try_from(code).ok())
+        .unwrap_or(crate::cli::EXIT_INTERNAL);
     match serde_json::from_slice::<Value>(&output.stdout) {
-        Ok(value) => {
-            screen.data(&arguments.common.form().of(&arguments.function).entry("local", &value["local"], code != 0))?
-        }
+        Ok(value) => screen.data(&arguments.common.form().of(&arguments.function).entry(
+            "local",
+            &value["local"],
+            code != 0,
+        ))?,
         // It has said on stderr what is wrong.
         Err(_) if code != 0 => {}
         Err(error) => {
-            let cause = format!("it printed invalid JSON ({error}): it and salt-call need the same version");
+            let cause = format!(
+                "it printed invalid JSON ({error}): it and salt-call need the same version"
+            );
             return Err(CliError::Input { path: program, cause });
         }
     }

@@ -1,6 +1,8 @@
-//! `salt-cp TARGET SOURCE… DEST`: files of this machine go to minions, in jobs of `cp.recv_chunked`.
+//! `salt-cp TARGET SOURCE… DEST`: files of this machine go to minions, in jobs of
+//! `cp.recv_chunked`.
 //!
-//! **Invariants.** The target is resolved once, and a minion that missed a part gets no later one. A file appears whole or not at all.
+//! **Invariants.** The target is resolved once, and a minion that missed a part gets no later one.
+//! A file appears whole or not at all.
 //!
 //! **It refuses** large files: as in Salt, the content is in the jobs, and masters keep those.
 
@@ -42,7 +44,8 @@ pub const REFUSED: &[UnsupportedFlag] = &[];
     version,
     override_usage = "salt-cp [options] '<target>' SOURCE... DEST",
     about = "Salt's command line for a Saltern cluster: copy small files to many machines",
-    after_help = "Example:\n  salt-cp 'web-*' motd /etc/motd\n\nAll who may read jobs can read what is copied."
+    after_help = "Example:\n  salt-cp 'web-*' motd /etc/motd\n\n\
+                  All who may read jobs can read what is copied."
 )]
 pub struct Arguments {
     /// For whom: a glob over minion ids, or as the target options say
@@ -95,7 +98,8 @@ struct Parts {
 impl Parts {
     fn of(arguments: &Arguments) -> Result<Self, CliError> {
         let mut parts = Self { with_modes: arguments.chunked, ..Self::default() };
-        let links = crate::cli::files::links(arguments.sources.clone(), arguments.link_target.clone())?;
+        let links =
+            crate::cli::files::links(arguments.sources.clone(), arguments.link_target.clone())?;
         for source in &arguments.sources {
             let mut dest = PathBuf::from(&arguments.dest);
             if arguments.sources.len() > 1 || source.is_dir() || arguments.dest.ends_with('/') {
@@ -103,19 +107,30 @@ impl Parts {
             }
             Boundary::new(source, &links, &[])
                 .and_then(|boundary| parts.add(&boundary, source, Path::new(""), &dest))
-                .map_err(|error| CliError::Input { path: source.clone(), cause: error.to_string() })?;
+                .map_err(|error| CliError::Input {
+                    path: source.clone(),
+                    cause: error.to_string(),
+                })?;
         }
         Ok(parts)
     }
 
     /// Adds `source`, which lies at `inside` in the directory of `boundary`.
-    fn add(&mut self, boundary: &Boundary<'_>, source: &Path, inside: &Path, dest: &Path) -> io::Result<()> {
+    fn add(
+        &mut self,
+        boundary: &Boundary<'_>,
+        source: &Path,
+        inside: &Path,
+        dest: &Path,
+    ) -> io::Result<()> {
         let file = boundary.open(inside)?;
         let found = file.metadata()?;
         self.bytes += found.len().max(ENTRY_BYTES);
         if self.bytes > BYTES_MAX {
             let remedy = "put it into the state tree, and run cp.get_file or cp.get_dir";
-            return Err(io::Error::other(format!("salt-cp copies at most 16 MiB in 1,024 files: {remedy}")));
+            return Err(io::Error::other(format!(
+                "salt-cp copies at most 16 MiB in 1,024 files: {remedy}"
+            )));
         }
         if found.is_dir() {
             self.keywords.push(json!({ "dest": dest.to_string_lossy() }));
@@ -125,7 +140,10 @@ impl Parts {
             return boundary.names(inside)?.into_iter().try_for_each(add);
         }
         if !found.is_file() {
-            return Err(io::Error::other(format!("{} is neither a file nor a directory", source.display())));
+            return Err(io::Error::other(format!(
+                "{} is neither a file nor a directory",
+                source.display()
+            )));
         }
         let mut content = Vec::new();
         file.take(BYTES_MAX).read_to_end(&mut content)?;
@@ -151,7 +169,10 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         (arguments.list, TargetKind::List),
         (arguments.grain, TargetKind::Grain),
     ];
-    let kind = kinds.into_iter().find_map(|(chosen, kind)| chosen.then_some(kind)).unwrap_or(TargetKind::Glob);
+    let kind = kinds
+        .into_iter()
+        .find_map(|(chosen, kind)| chosen.then_some(kind))
+        .unwrap_or(TargetKind::Glob);
     let mut target = Target { kind, expression: arguments.expression.clone() };
     let mut results = BTreeMap::<MinionId, Value>::new();
     let mut code = 0;
@@ -167,11 +188,18 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
             }
         }
         for missing in tally.missing() {
-            results.insert(missing.minion, format!("Minion did not return. [{}]", missing.reason).into());
+            results.insert(
+                missing.minion,
+                format!("Minion did not return. [{}]", missing.reason).into(),
+            );
         }
         code = code.max(tally.exit_code());
-        let going_on: Vec<&str> =
-            tally.returns().iter().filter(|(_, view)| view.success).map(|(id, _)| id.as_str()).collect();
+        let going_on: Vec<&str> = tally
+            .returns()
+            .iter()
+            .filter(|(_, view)| view.success)
+            .map(|(id, _)| id.as_str())
+            .collect();
         if going_on.is_empty() {
             break;
         }

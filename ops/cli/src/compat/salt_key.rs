@@ -1,7 +1,8 @@
-//! `salt-key`: Salt's flags over the keys of the cluster. A decision made here holds on every master.
+//! `salt-key`: Salt's flags over the keys of the cluster. A decision made here holds on every
+//! master.
 //!
-//! A decision first says which keys it is about and asks, as Salt's does; if stdin is not a terminal it is refused without
-//! `--yes`, where Salt would read the end of its input as a yes.
+//! A decision first says which keys it is about and asks, as Salt's does; if stdin is not a
+//! terminal it is refused without `--yes`, where Salt would read the end of its input as a yes.
 
 use super::form::Outputter;
 use super::{Common, UnsupportedFlag};
@@ -37,8 +38,14 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         flags: &["--preserve-minions", "--rotate-aes-key"],
         instead: "a minion that loses its key loses its sessions at once",
     },
-    UnsupportedFlag { flags: &["-u", "--user"], instead: "who asks is proved by the socket or a token" },
-    UnsupportedFlag { flags: &["--finger-hash", "--hash-type"], instead: "fingerprints are SHA-256" },
+    UnsupportedFlag {
+        flags: &["-u", "--user"],
+        instead: "who asks is proved by the socket or a token",
+    },
+    UnsupportedFlag {
+        flags: &["--finger-hash", "--hash-type"],
+        instead: "fingerprints are SHA-256",
+    },
 ];
 
 /// What the program takes.
@@ -205,14 +212,17 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
 fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Result<u8, CliError> {
     let finger = arguments.finger_all || arguments.finger.is_some();
     let glob = arguments.finger.as_ref().map(|glob| Glob::new(glob));
-    let wanted = |key: &&KeyView| glob.as_ref().is_none_or(|glob| glob.matches(key.minion.as_str()));
+    let wanted =
+        |key: &&KeyView| glob.as_ref().is_none_or(|glob| glob.matches(key.minion.as_str()));
     let only = arguments.list.filter(|listing| *listing != Listing::All);
-    let sections = SECTIONS.iter().filter(|section| only.is_none_or(|only| only == section.listing));
+    let sections =
+        SECTIONS.iter().filter(|section| only.is_none_or(|only| only == section.listing));
     let mut text = String::new();
     let mut document = Map::new();
     let mut found = false;
     for section in sections {
-        let mine: Vec<&KeyView> = keys.iter().filter(|key| key.state == section.state).filter(wanted).collect();
+        let mine: Vec<&KeyView> =
+            keys.iter().filter(|key| key.state == section.state).filter(wanted).collect();
         found |= !mine.is_empty();
         // Salt's lists name empty sections, its fingerprints do not.
         if !finger || !mine.is_empty() {
@@ -220,10 +230,14 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
         }
         for key in &mine {
             let finger = if finger { format!(":  {}", colons(key)) } else { String::new() };
-            text += &format!("{}\n", style::paint(section.style, &format!("{}{finger}", key.minion)));
+            text +=
+                &format!("{}\n", style::paint(section.style, &format!("{}{finger}", key.minion)));
         }
         let shown: Value = if finger {
-            mine.iter().map(|key| (key.minion.to_string(), Value::from(colons(key)))).collect::<Map>().into()
+            mine.iter()
+                .map(|key| (key.minion.to_string(), Value::from(colons(key))))
+                .collect::<Map>()
+                .into()
         } else {
             mine.iter().map(|key| Value::from(key.minion.as_str())).collect()
         };
@@ -236,7 +250,8 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
     }
     if !arguments.quiet {
         let form = arguments.common.form();
-        let text = if form.outputter == Outputter::Nested { text } else { form.value(&document.into()) };
+        let text =
+            if form.outputter == Outputter::Nested { text } else { form.value(&document.into()) };
         session.screen.data(&text)?;
     }
     Ok(0)
@@ -252,7 +267,12 @@ fn no_match(glob: &str, what: &str) -> String {
     format!("The key glob '{glob}' does not match any {what}.")
 }
 
-async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Result<u8, CliError> {
+async fn decide(
+    verb: Verb,
+    arguments: &Arguments,
+    keys: &[KeyView],
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let pattern = match verb {
         Verb::Accept => &arguments.accept,
         Verb::Reject => &arguments.reject,
@@ -268,10 +288,16 @@ async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &m
         // A denied key may be a stranger's: it has to be asked for.
         (_, KeyState::Denied) => arguments.include_denied,
     };
-    let taken: Vec<&KeyView> =
-        keys.iter().filter(|key| glob.matches(key.minion.as_str()) && includes(key.state)).collect();
+    let taken: Vec<&KeyView> = keys
+        .iter()
+        .filter(|key| glob.matches(key.minion.as_str()) && includes(key.state))
+        .collect();
     if taken.is_empty() {
-        let what = if verb == Verb::Delete { "accepted, unaccepted or rejected keys" } else { "unaccepted keys" };
+        let what = if verb == Verb::Delete {
+            "accepted, unaccepted or rejected keys"
+        } else {
+            "unaccepted keys"
+        };
         arguments.common.say(&no_match(pattern, what), session)?;
         arguments.common.document(&json!({ verb.done(): [] }), session)?;
         return Ok(if pattern == "*" { 0 } else { EXIT_NO_MATCH });
@@ -285,28 +311,45 @@ async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &m
     let mut code = 0;
     let mut decided = Vec::new();
     for key in taken {
-        if verb == Verb::Accept && keys.iter().filter(|other| other.minion == key.minion).count() > 1 {
+        if verb == Verb::Accept
+            && keys.iter().filter(|other| other.minion == key.minion).count() > 1
+        {
             let id = &key.minion;
             session.screen.error(&format!(
-                "{id} has several keys, and one of them may be a stranger's: compare `saltern key show {id}` with \
-                 `saltern-minion fingerprint` there, then `saltern key accept --fingerprint`"
+                "{id} has several keys, and one of them may be a stranger's: \
+                 compare `saltern key show {id}` with `saltern-minion fingerprint` there, \
+                 then `saltern key accept --fingerprint`"
             ))?;
             code = 1;
             continue;
         }
-        // One by one by id and fingerprint: what was shown is what is decided, whichever minion enrols meanwhile.
-        let select = KeySelection::Key { minion: key.minion.clone(), fingerprint: key.fingerprint.to_string() };
-        let body = KeyDecision { select, include_decided: verb != Verb::Delete && key.state != KeyState::Pending };
+        // One by one by id and fingerprint: what was shown is what is decided, whichever minion
+        // enrols meanwhile.
+        let select = KeySelection::Key {
+            minion: key.minion.clone(),
+            fingerprint: key.fingerprint.to_string(),
+        };
+        let body = KeyDecision {
+            select,
+            include_decided: verb != Verb::Delete && key.state != KeyState::Pending,
+        };
         match session.client.post(verb.path(), &body).await.map_err(CliError::from) {
             Ok(answer) => {
                 let changes: KeyChanges = session.fresh(answer)?;
                 for key in changes.changed.iter().filter(|_| !arguments.quiet) {
                     let minion = style::paint(KEY, key.minion.as_str());
-                    arguments.common.say(&format!("Key for minion {minion} {}.", verb.done()), session)?;
+                    arguments
+                        .common
+                        .say(&format!("Key for minion {minion} {}.", verb.done()), session)?;
                 }
                 decided.extend(changes.changed.into_iter().map(|key| key.minion));
             }
-            Err(error) if matches!(error.refusal(), Some(ApiErrorCode::NotFound | ApiErrorCode::Conflict)) => {
+            Err(error)
+                if matches!(
+                    error.refusal(),
+                    Some(ApiErrorCode::NotFound | ApiErrorCode::Conflict)
+                ) =>
+            {
                 session.screen.error(&error.to_string())?;
                 code = 1;
             }
@@ -324,7 +367,10 @@ fn question(verb: Verb, taken: &[&KeyView]) -> String {
         let mine: Vec<&&KeyView> = taken.iter().filter(|key| key.state == section.state).collect();
         if !mine.is_empty() {
             text += &format!("{}\n", style::paint(section.style, section.heading));
-            text.extend(mine.iter().map(|key| format!("{}\n", style::paint(section.style, key.minion.as_str()))));
+            text.extend(
+                mine.iter()
+                    .map(|key| format!("{}\n", style::paint(section.style, key.minion.as_str()))),
+            );
         }
     }
     text

@@ -68,9 +68,14 @@ fn what_salts_operators_type_is_taken() {
     ] {
         parse(line).unwrap_or_else(|error| panic!("{line}: {error}"));
     }
-    for line in
-        ["salt *", "salt -G -E x test.ping", "salt-key -a x -d y", "salt-run", "salt -b 0 * test.ping", "salt-call"]
-    {
+    for line in [
+        "salt *",
+        "salt -G -E x test.ping",
+        "salt-key -a x -d y",
+        "salt-run",
+        "salt -b 0 * test.ping",
+        "salt-call",
+    ] {
         assert!(parse(line).is_err(), "{line} was taken");
     }
 }
@@ -86,10 +91,16 @@ fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
     ] {
         let error = parse(line).expect_err(line);
         assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{line}: {error}");
-        let Some(ContextValue::String(found)) = error.get(ContextKind::InvalidArg) else { panic!("{line}: {error}") };
+        let Some(ContextValue::String(found)) = error.get(ContextKind::InvalidArg) else {
+            panic!("{line}: {error}")
+        };
         let salt_command = of(line.split(' ').next().expect("a word")).expect("a Salt command");
-        let refused = refused(salt_command, found).unwrap_or_else(|| panic!("{line}: {found} is not known"));
-        assert!(refused.flags.contains(&flag) && refused.instead.contains(part), "{line}: {refused:?}");
+        let refused =
+            refused(salt_command, found).unwrap_or_else(|| panic!("{line}: {found} is not known"));
+        assert!(
+            refused.flags.contains(&flag) && refused.instead.contains(part),
+            "{line}: {refused:?}"
+        );
     }
 }
 
@@ -99,11 +110,27 @@ fn no_flag_is_both_taken_and_refused() {
         let command = salt_command.command();
         let mut taken: Vec<String> = vec!["-h".into(), "--help".into(), "--version".into()];
         for argument in command.get_arguments() {
-            taken.extend(argument.get_short_and_visible_aliases().unwrap_or_default().iter().map(|c| format!("-{c}")));
-            taken.extend(argument.get_long_and_visible_aliases().unwrap_or_default().iter().map(|c| format!("--{c}")));
+            taken.extend(
+                argument
+                    .get_short_and_visible_aliases()
+                    .unwrap_or_default()
+                    .iter()
+                    .map(|c| format!("-{c}")),
+            );
+            taken.extend(
+                argument
+                    .get_long_and_visible_aliases()
+                    .unwrap_or_default()
+                    .iter()
+                    .map(|c| format!("--{c}")),
+            );
         }
         for flag in salt_command.refused().iter().flat_map(|refused| refused.flags) {
-            assert!(!taken.contains(&(*flag).to_owned()), "{} takes {flag} and refuses it", salt_command.name());
+            assert!(
+                !taken.contains(&(*flag).to_owned()),
+                "{} takes {flag} and refuses it",
+                salt_command.name()
+            );
         }
     }
 }
@@ -119,15 +146,29 @@ fn the_file_of_differences_names_every_refused_flag() {
         .map(|(flags, instead)| (flags.to_owned(), instead.to_owned()))
         .collect();
     let mut wanted = Vec::new();
-    for (name, refused) in
-        SaltCommand::ALL.iter().map(|one| (one.name(), one.refused())).chain([("all", REFUSED_BY_ALL)])
+    for (name, refused) in SaltCommand::ALL
+        .iter()
+        .map(|one| (one.name(), one.refused()))
+        .chain([("all", REFUSED_BY_ALL)])
     {
-        wanted.extend(refused.iter().map(|one| (format!("{name} {}", one.flags.join(" ")), one.instead.to_owned())));
+        wanted.extend(
+            refused
+                .iter()
+                .map(|one| (format!("{name} {}", one.flags.join(" ")), one.instead.to_owned())),
+        );
     }
     for row in &wanted {
-        assert!(listed.contains(row), "differences-from-salt.md lacks: | `{}` | {} |", row.0, row.1);
+        assert!(
+            listed.contains(row),
+            "differences-from-salt.md lacks: | `{}` | {} |",
+            row.0,
+            row.1
+        );
     }
     for row in &listed {
-        assert!(wanted.contains(row), "differences-from-salt.md names what is not refused: {row:?}");
+        assert!(
+            wanted.contains(row),
+            "differences-from-salt.md names what is not refused: {row:?}"
+        );
     }
 }

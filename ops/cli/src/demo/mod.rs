@@ -1,4 +1,5 @@
-//! `saltern demo`: a whole cluster of real processes on this machine, from nothing, and the death of its leader.
+//! `saltern demo`: a whole cluster of real processes on this machine, from nothing, and the death
+//! of its leader.
 //!
 //! ```text
 //!   fleet::bring_up  ▶  tour: keys, test.ping, cmd.run, a grain, the mine  ▶  states: push, plan
@@ -6,10 +7,11 @@
 //!                    ▶  report: what each targeted minion returned, read from another master
 //! ```
 //!
-//! With `--rtt` the masters are as far from each other as regions are, and the tour is another one ([`regions`]).
+//! With `--rtt` the masters are as far from each other as regions are, and the tour is another one
+//! ([`regions`]).
 //!
-//! **It refuses** to embellish: everything it prints was answered by a master or counted on the disk, and its exit code is 0
-//! only if every targeted minion returned exactly once per job.
+//! **It refuses** to embellish: everything it prints was answered by a master or counted on the
+//! disk, and its exit code is 0 only if every targeted minion returned exactly once per job.
 
 pub mod page;
 pub mod regions;
@@ -35,9 +37,8 @@ const REGIONS_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// What the demo may be told.
 #[derive(Debug, Clone, PartialEq, Eq, clap::Args)]
-#[command(
-    after_help = "Example:\n  saltern demo --masters 3 --minions 8 --once\n  saltern demo --regions eu,us,ap --rtt 80,150,220 --once"
-)]
+#[command(after_help = "Example:\n  saltern demo --masters 3 --minions 8 --once\n  saltern demo \
+                        --regions eu,us,ap --rtt 80,150,220 --once")]
 pub struct DemoArguments {
     /// Masters to start
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -48,8 +49,8 @@ pub struct DemoArguments {
     /// Region labels, given to the masters in turn
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "eu,us,ap")]
     pub regions: Vec<String>,
-    /// Round trips between the regions in milliseconds, pair by pair: for eu,us,ap these are eu-us, eu-ap, us-ap. Shows what
-    /// the loss of a region means
+    /// Round trips between the regions in milliseconds, pair by pair: for eu,us,ap these are eu-us,
+    /// eu-ap, us-ap. Shows what the loss of a region means
     #[arg(long, value_name = "MS,…", value_delimiter = ',')]
     pub rtt: Vec<u64>,
     /// Stop everything at the end instead of leaving the cluster running
@@ -118,7 +119,9 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
         voice.say("");
         voice.say(&format!("The web page, where signing in was just tried:  {}", shown.address));
         voice.say(&format!("  token  {}", shown.token));
-        voice.say("  A browser warns once: it does not know the CA that this cluster made for itself.");
+        voice.say(
+            "  A browser warns once: it does not know the CA that this cluster made for itself.",
+        );
     } else {
         let mut told = serde_json::to_value(&told)?;
         told["page"] = serde_json::to_value(&shown)?;
@@ -176,7 +179,8 @@ async fn show(
         [] => None,
         rtt => Some(regions::distances(&arguments.regions, rtt, masters)?),
     };
-    let master_extra = far.as_ref().map(|(_, profile)| format!("profile: {profile}\n")).unwrap_or_default();
+    let master_extra =
+        far.as_ref().map(|(_, profile)| format!("profile: {profile}\n")).unwrap_or_default();
     let plan = Plan {
         masters,
         minions: usize::from(arguments.minions),
@@ -185,10 +189,19 @@ async fn show(
         master_extra,
         dir: dir.to_path_buf(),
         minion_extra: "mine_functions:\n  network.ip_addrs: []\n".into(),
-        environment: [("SALTERN_MINION_STATE_ROOT".into(), format!("{DIR_PLACEHOLDER}/{}", states::ROOT))].into(),
+        environment: [(
+            "SALTERN_MINION_STATE_ROOT".into(),
+            format!("{DIR_PLACEHOLDER}/{}", states::ROOT),
+        )]
+        .into(),
         ..Plan::default()
     };
-    voice.say(&format!("A cluster of {} masters and {} minions, in {}", plan.masters, plan.minions, dir.display()));
+    voice.say(&format!(
+        "A cluster of {} masters and {} minions, in {}",
+        plan.masters,
+        plan.minions,
+        dir.display()
+    ));
     let mut cluster = Cluster::bring_up(plan, &mut |what| voice.wait(what)).await?;
     let up = clock.monotonic().saturating_sub(started);
     voice.say(&format!("It is up after {:.1} s.", up.as_secs_f64()));

@@ -25,26 +25,46 @@ pub struct Shown {
     pub token: String,
 }
 
-/// Signs in at the page of the first master that runs, as a browser would, and looks whether it is let in.
+/// Signs in at the page of the first master that runs, as a browser would, and looks whether it is
+/// let in.
 pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
     let running = cluster.fleet.masters.iter().find(|master| master.process.is_some());
     let master = running.context("no master runs")?;
     let file = master.data().join("api.token");
-    let token = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?.trim().to_owned();
+    let token = std::fs::read_to_string(&file)
+        .with_context(|| file.display().to_string())?
+        .trim()
+        .to_owned();
     let host = format!("{}:{}", master.address, cluster.fleet.ports().api);
     let form = format!("token={token}&to=/ui/");
     let post = format!(
-        "POST /ui/login HTTP/1.1\r\nhost: {host}\r\norigin: https://{host}\r\ncontent-length: {}\r\n\
-         content-type: application/x-www-form-urlencoded\r\nconnection: close\r\n\r\n{form}",
+        "POST /ui/login HTTP/1.1\r\n\
+         host: {host}\r\n\
+         origin: https://{host}\r\n\
+         content-length: {}\r\n\
+         content-type: application/x-www-form-urlencoded\r\n\
+         connection: close\r\n\
+         \r\n\
+         {form}",
         form.len()
     );
-    let entered = ask(cluster, &host, &post).await.with_context(|| format!("signing in at https://{host}/ui/"))?;
+    let entered = ask(cluster, &host, &post)
+        .await
+        .with_context(|| format!("signing in at https://{host}/ui/"))?;
     let cookie = entered.lines().filter_map(|line| line.strip_prefix("set-cookie: ")).next();
     let cookie = cookie.and_then(|cookie| cookie.split(';').next());
-    let cookie = cookie.with_context(|| format!("https://{host}/ui/ does not take its own token: {entered}"))?;
-    let get = format!("GET /ui/ HTTP/1.1\r\nhost: {host}\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n");
-    let page = ask(cluster, &host, &get).await.with_context(|| format!("looking at https://{host}/ui/"))?;
-    ensure!(page.starts_with("HTTP/1.1 200") && page.contains("<h1>Cluster</h1>"), "https://{host}/ui/ says: {page}");
+    let cookie = cookie
+        .with_context(|| format!("https://{host}/ui/ does not take its own token: {entered}"))?;
+    let get = format!(
+        "GET /ui/ HTTP/1.1\r\nhost: {host}\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n"
+    );
+    let page = ask(cluster, &host, &get)
+        .await
+        .with_context(|| format!("looking at https://{host}/ui/"))?;
+    ensure!(
+        page.starts_with("HTTP/1.1 200") && page.contains("<h1>Cluster</h1>"),
+        "https://{host}/ui/ says: {page}"
+    );
     Ok(Shown { address: format!("https://{host}/ui/"), token })
 }
 
@@ -54,11 +74,14 @@ async fn ask(cluster: &Cluster, host: &str, request: &str) -> anyhow::Result<Str
     let connector = TlsConnector::from(Arc::new(tls::client(&Trust::Fingerprint(print))?));
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name).to_owned();
     let exchange = async {
-        let mut stream = connector.connect(ServerName::try_from(name)?, TcpStream::connect(host).await?).await?;
+        let mut stream =
+            connector.connect(ServerName::try_from(name)?, TcpStream::connect(host).await?).await?;
         stream.write_all(request.as_bytes()).await?;
         let mut answer = Vec::new();
         stream.take(PAGE_BYTES_MAX).read_to_end(&mut answer).await?;
         anyhow::Ok(String::from_utf8_lossy(&answer).into_owned())
     };
-    tokio::time::timeout(PATIENCE, exchange).await.with_context(|| format!("no answer within {PATIENCE:?}"))?
+    tokio::time::timeout(PATIENCE, exchange)
+        .await
+        .with_context(|| format!("no answer within {PATIENCE:?}"))?
 }

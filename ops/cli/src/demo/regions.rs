@@ -1,11 +1,13 @@
-//! `saltern demo --regions eu,us,ap --rtt 80,150,220`: one cluster over several regions, on one machine.
+//! `saltern demo --regions eu,us,ap --rtt 80,150,220`: one cluster over several regions, on one
+//! machine.
 //!
 //! ```text
 //!   fleet behind a relay ▶ who leads, how far, how long a write takes from each region ▶ forecast of losing the leader's region
 //!                        ▶ that region is killed ▶ what came: write gap, new leader, writes from each region ▶ report
 //! ```
 //!
-//! **It refuses** to call a forecast true that was not: the gap that was measured stands beside the one that was foretold.
+//! **It refuses** to call a forecast true that was not: the gap that was measured stands beside the
+//! one that was foretold.
 
 use super::Voice;
 use anyhow::Context;
@@ -31,18 +33,28 @@ const MEASURED_WITHIN: Duration = Duration::from_secs(60);
 const LATE_MS: u64 = 1_500;
 
 /// Regions with the distances between them, as the arguments say.
-pub fn distances(regions: &[String], round_trips_ms: &[u64], masters: usize) -> anyhow::Result<(Distances, Profile)> {
-    let round_trips: Vec<Duration> = round_trips_ms.iter().copied().map(Duration::from_millis).collect();
-    let distances = Distances::between(regions, &round_trips).map_err(|error| anyhow::anyhow!("--rtt: {error}"))?;
+pub fn distances(
+    regions: &[String],
+    round_trips_ms: &[u64],
+    masters: usize,
+) -> anyhow::Result<(Distances, Profile)> {
+    let round_trips: Vec<Duration> =
+        round_trips_ms.iter().copied().map(Duration::from_millis).collect();
+    let distances = Distances::between(regions, &round_trips)
+        .map_err(|error| anyhow::anyhow!("--rtt: {error}"))?;
     anyhow::ensure!(
         masters >= regions.len(),
-        "{masters} masters cannot be in {} regions: start more with --masters, or name fewer with --regions",
+        "{masters} masters cannot be in {} regions: start more with --masters, \
+         or name fewer with --regions",
         regions.len()
     );
     let longest_us = round_trips_ms.iter().max().copied().unwrap_or(0) * 1_000;
     let profile = Profile::fastest_for(longest_us).with_context(|| {
         let most = Profile::Geo.round_trip_us_max() / 1_000;
-        format!("--rtt: a round trip of {} ms is more than the {most} ms that any profile bears", longest_us / 1_000)
+        format!(
+            "--rtt: a round trip of {} ms is more than the {most} ms that any profile bears",
+            longest_us / 1_000
+        )
     })?;
     Ok((distances, profile))
 }
@@ -71,12 +83,15 @@ pub struct RegionsReport {
 }
 
 impl RegionsReport {
-    /// Whether what came is what was foretold: writes went on, after a pause that is no longer (but for what a busy machine
-    /// adds), under a leader that was among those named.
+    /// Whether what came is what was foretold: writes went on, after a pause that is no longer (but
+    /// for what a busy machine adds), under a leader that was among those named.
     pub fn kept(&self) -> bool {
         let Some((_, most)) = self.forecast.write_gap_ms else { return false };
-        let foretold = self.forecast.after.candidates.iter().any(|one| one.region == self.leader_region_after);
-        self.write_gap_ms <= (most + LATE_MS) as f64 && foretold && self.leader_region_after != self.leader_region
+        let foretold =
+            self.forecast.after.candidates.iter().any(|one| one.region == self.leader_region_after);
+        self.write_gap_ms <= (most + LATE_MS) as f64
+            && foretold
+            && self.leader_region_after != self.leader_region
     }
 
     /// Tells it to people.
@@ -84,7 +99,8 @@ impl RegionsReport {
         let (from, to) = self.forecast.write_gap_ms.unwrap_or_default();
         voice.say("");
         voice.say(&format!(
-            "Foretold: no writes for {:.1} to {:.1} s. Measured: {:.1} s. {} leads now. Load {:.1}.",
+            "Foretold: no writes for {:.1} to {:.1} s. Measured: {:.1} s. {} leads now. \
+             Load {:.1}.",
             from as f64 / 1e3,
             to as f64 / 1e3,
             self.write_gap_ms / 1e3,
@@ -107,13 +123,21 @@ pub async fn tell(
 ) -> anyhow::Result<RegionsReport> {
     voice.wait("waiting until every link is measured");
     let status = measured(cluster).await?;
-    let profile = status.timing.as_ref().map(|timing| timing.timing).context("the masters tell their timing")?;
+    let profile = status
+        .timing
+        .as_ref()
+        .map(|timing| timing.timing)
+        .context("the masters tell their timing")?;
     let leader = region_of_leader(cluster, &status)?;
     voice.say("");
-    voice
-        .say(&format!("{} leads; the profile is {profile}. As {} measures it:", leader, cluster.fleet.masters[0].name));
+    voice.say(&format!(
+        "{} leads; the profile is {profile}. As {} measures it:",
+        leader, cluster.fleet.masters[0].name
+    ));
     for member in &status.members {
-        let far = member.round_trip.map_or_else(|| "-".into(), |way| format!("{} ms", way.p50_us / 1_000));
+        let far = member
+            .round_trip
+            .map_or_else(|| "-".into(), |way| format!("{} ms", way.p50_us / 1_000));
         voice.say(&format!("  {:<10} {:<6} {:<9} {far}", member.name, member.region, member.role));
     }
     let all: Vec<usize> = (0..cluster.fleet.masters.len()).collect();
@@ -123,16 +147,28 @@ pub async fn tell(
     voice.say("");
     voice.say(&format!("$ saltern cluster forecast --lose region:{leader}"));
     let (from, to) = forecast.write_gap_ms.with_context(|| {
-        format!("without {leader} there is no majority: name more regions, or fewer masters in that one")
+        format!(
+            "without {leader} there is no majority: name more regions, \
+             or fewer masters in that one"
+        )
     })?;
-    voice.say(&format!("  no writes for {:.1} to {:.1} s, then:", from as f64 / 1e3, to as f64 / 1e3));
+    voice.say(&format!(
+        "  no writes for {:.1} to {:.1} s, then:",
+        from as f64 / 1e3,
+        to as f64 / 1e3
+    ));
     for candidate in &forecast.after.candidates {
-        let commit = candidate.commit_us.map_or_else(|| "not known".into(), |us| format!("{} ms", us / 1_000));
+        let commit = candidate
+            .commit_us
+            .map_or_else(|| "not known".into(), |us| format!("{} ms", us / 1_000));
         voice.say(&format!("  {} may lead, with commits in {commit}", candidate.name));
     }
 
-    let lost: Vec<usize> =
-        all.iter().copied().filter(|number| cluster.fleet.masters[*number].region == leader).collect();
+    let lost: Vec<usize> = all
+        .iter()
+        .copied()
+        .filter(|number| cluster.fleet.masters[*number].region == leader)
+        .collect();
     let left: Vec<usize> = all.iter().copied().filter(|number| !lost.contains(number)).collect();
     let watch = WriteProbe::start(cluster.client_of(&left), clock.clone());
     watch.has_written(1).await?;
@@ -146,7 +182,8 @@ pub async fn tell(
     let before = watch.written();
     watch.has_written(before + 20).await?;
     let write_gap_ms = watch.end().await.as_secs_f64() * 1e3;
-    let status: Answer<ClusterStatus> = cluster.client(left[0]).get("/v1/cluster/status", "consistent=true").await?;
+    let status: Answer<ClusterStatus> =
+        cluster.client(left[0]).get("/v1/cluster/status", "consistent=true").await?;
     let leader_region_after = region_of_leader(cluster, &status.value)?;
     let write_ms_after = writes(cluster, &left, clock, voice).await?;
     Ok(RegionsReport {
@@ -166,14 +203,21 @@ pub async fn tell(
 async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
     let look = async {
         loop {
-            let leader = match cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await {
-                Ok(status) => region_of_leader(cluster, &status.value).ok().map(|leader| (status.value, leader)),
-                Err(_) => None,
-            };
+            let leader =
+                match cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await {
+                    Ok(status) => region_of_leader(cluster, &status.value)
+                        .ok()
+                        .map(|leader| (status.value, leader)),
+                    Err(_) => None,
+                };
             if let Some((status, leader)) = leader
                 && let Ok(forecast) = foretold(cluster, &leader).await
                 && forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_some())
-                && status.members.iter().filter(|member| member.round_trip.is_some_and(|way| way.count >= 5)).count()
+                && status
+                    .members
+                    .iter()
+                    .filter(|member| member.round_trip.is_some_and(|way| way.count >= 5))
+                    .count()
                     + 1
                     >= status.members.len()
             {
@@ -182,7 +226,9 @@ async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    tokio::time::timeout(MEASURED_WITHIN, look).await.context("the masters did not measure their distances in time")
+    tokio::time::timeout(MEASURED_WITHIN, look)
+        .await
+        .context("the masters did not measure their distances in time")
 }
 
 fn region_of_leader(cluster: &Cluster, status: &ClusterStatus) -> anyhow::Result<String> {
@@ -222,7 +268,10 @@ async fn writes(
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
         }
         let middle = percentile(times, 50);
-        voice.say(&format!("  a write through {:<10} ({}): {middle:.0} ms", master.name, master.region));
+        voice.say(&format!(
+            "  a write through {:<10} ({}): {middle:.0} ms",
+            master.name, master.region
+        ));
         by_region.insert(master.region.clone(), middle);
     }
     Ok(by_region)
@@ -238,7 +287,8 @@ mod tests {
 
     #[test]
     fn the_profile_follows_the_longest_way() {
-        let chosen = |rtt: &[u64]| distances(&regions("eu,us,ap"), rtt, 3).map(|(_, profile)| profile);
+        let chosen =
+            |rtt: &[u64]| distances(&regions("eu,us,ap"), rtt, 3).map(|(_, profile)| profile);
         assert_eq!(chosen(&[80, 150, 220]).expect("fits"), Profile::Geo);
         assert_eq!(chosen(&[2, 3, 40]).expect("fits"), Profile::Metro);
         assert_eq!(chosen(&[0, 1, 2]).expect("fits"), Profile::Lan);
@@ -248,9 +298,11 @@ mod tests {
 
     #[test]
     fn wrong_numbers_are_said_plainly() {
-        let refused = distances(&regions("eu,us,ap"), &[80, 150], 3).expect_err("one lacks").to_string();
+        let refused =
+            distances(&regions("eu,us,ap"), &[80, 150], 3).expect_err("one lacks").to_string();
         assert!(refused.contains("write one each for eu-us, eu-ap, us-ap"), "{refused}");
-        let refused = distances(&regions("eu,us,ap"), &[80, 150, 220], 2).expect_err("too few").to_string();
+        let refused =
+            distances(&regions("eu,us,ap"), &[80, 150, 220], 2).expect_err("too few").to_string();
         assert!(refused.contains("2 masters cannot be in 3 regions"), "{refused}");
     }
 }

@@ -24,8 +24,8 @@ pub struct Report {
     pub identical: bool,
     /// Longest time between two acknowledged writes around the leader's death, in milliseconds.
     pub write_gap_ms: f64,
-    /// Time from the leader's death until a minion was attached elsewhere, in milliseconds; the 99th percentile over the
-    /// minions that were attached to it, 0 if there were none.
+    /// Time from the leader's death until a minion was attached elsewhere, in milliseconds; the
+    /// 99th percentile over the minions that were attached to it, 0 if there were none.
     pub minion_gap_ms_p99: f64,
     /// Minions that were attached to the master that died.
     pub minions_moved: usize,
@@ -50,13 +50,22 @@ impl Report {
             "{} jobs, {} returns due, {} recorded; {} lost, {} started twice.",
             self.jobs, self.targeted, self.returned, self.lost, self.duplicates
         ));
-        let same = if self.identical { "the same on every surviving master" } else { "NOT the same on every master" };
+        let same = if self.identical {
+            "the same on every surviving master"
+        } else {
+            "NOT the same on every master"
+        };
         voice.say(&format!("Read from the survivors, they are {same}."));
         voice.say(&format!(
-            "Writes were away for {:.0} ms; the {} minions of the dead master for {:.0} ms (99th percentile). Load {:.1}.",
+            "Writes were away for {:.0} ms; the {} minions of the dead master for {:.0} ms (99th \
+             percentile). Load {:.1}.",
             self.write_gap_ms, self.minions_moved, self.minion_gap_ms_p99, self.load
         ));
-        voice.say(if self.kept() { "Every promise was kept." } else { "A PROMISE WAS BROKEN: see the figures above." });
+        voice.say(if self.kept() {
+            "Every promise was kept."
+        } else {
+            "A PROMISE WAS BROKEN: see the figures above."
+        });
     }
 }
 

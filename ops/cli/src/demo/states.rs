@@ -1,7 +1,8 @@
-//! A tree is pushed, planned and applied; a file is changed by hand, and its drift is found and mended.
+//! A tree is pushed, planned and applied; a file is changed by hand, and its drift is found and
+//! mended.
 //!
-//! Every line with a `$` is run by the real command line. Each minion has a directory that stands for its `/`, and what the states did
-//! is counted there.
+//! Every line with a `$` is run by the real command line. Each minion has a directory that stands
+//! for its `/`, and what the states did is counted there.
 
 use super::Voice;
 use anyhow::{Context, ensure};
@@ -52,13 +53,19 @@ impl States {
     pub async fn plan(cluster: &Cluster, voice: &mut Voice) -> anyhow::Result<Self> {
         let fleet = &cluster.fleet;
         let dir = fleet.masters[0].dir.with_file_name("");
-        let roots: Vec<PathBuf> = fleet.minions.iter().map(|minion| minion.dir.join(ROOT)).collect();
+        let roots: Vec<PathBuf> =
+            fleet.minions.iter().map(|minion| minion.dir.join(ROOT)).collect();
         roots.iter().chain([&dir.join("salt")]).try_for_each(std::fs::create_dir_all)?;
-        for (name, text) in [("top.sls", "base: {'*': [shop]}\n"), ("shop.sls", SLS), ("shop.conf", WANTED)] {
+        for (name, text) in
+            [("top.sls", "base: {'*': [shop]}\n"), ("shop.sls", SLS), ("shop.conf", WANTED)]
+        {
             std::fs::write(dir.join("salt").join(name), text)?;
         }
-        let terminal =
-            Terminal { program: std::path::absolute(&fleet.binaries().cli)?, servers: fleet.server_list(), dir };
+        let terminal = Terminal {
+            program: std::path::absolute(&fleet.binaries().cli)?,
+            servers: fleet.server_list(),
+            dir,
+        };
         terminal.run("files push salt", 0, voice).await?;
         let plan = terminal.run("plan '*'", 0, voice).await?;
         Ok(Self { terminal, roots, plan, applying: None })
@@ -66,17 +73,22 @@ impl States {
 
     /// Starts to apply the plan, and returns once a minion is in the middle of it.
     pub async fn begin(&mut self, voice: &mut Voice) -> anyhow::Result<()> {
-        let applying = self.applying.insert(self.terminal.start(&format!("apply {}", self.plan), voice)?);
-        while !self.roots.iter().any(|root| root.join(FILE).exists()) && applying.try_wait()?.is_none() {
+        let applying =
+            self.applying.insert(self.terminal.start(&format!("apply {}", self.plan), voice)?);
+        while !self.roots.iter().any(|root| root.join(FILE).exists())
+            && applying.try_wait()?.is_none()
+        {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         Ok(())
     }
 
-    /// Shows what came of the plan, then drift and its repair. Fails unless every state acted once on every minion.
+    /// Shows what came of the plan, then drift and its repair. Fails unless every state acted once
+    /// on every minion.
     pub async fn finish(self, voice: &mut Voice) -> anyhow::Result<()> {
         show(self.applying.context("the plan is being applied")?, 0, voice).await?;
-        let read = |root: &PathBuf, file| std::fs::read_to_string(root.join(file)).unwrap_or_default();
+        let read =
+            |root: &PathBuf, file| std::fs::read_to_string(root.join(file)).unwrap_or_default();
         for root in &self.roots {
             let is_exact = read(root, FILE) == WANTED && read(root, "reloads").lines().count() == 1;
             ensure!(is_exact, "the plan was not applied exactly once in {}", root.display());
@@ -105,13 +117,18 @@ impl Terminal {
     }
 }
 
-/// Shows what a command prints, which has to end with `code`. Gives its last word: the id of a plan, if it made one.
+/// Shows what a command prints, which has to end with `code`. Gives its last word: the id of a
+/// plan, if it made one.
 async fn show(command: Child, code: i32, voice: &mut Voice) -> anyhow::Result<String> {
     let output = command.wait_with_output().await?;
     let data = String::from_utf8_lossy(&output.stdout);
     let notes = String::from_utf8_lossy(&output.stderr);
     // The notes before the last one tell of progress, which is over.
     data.lines().chain(notes.lines().last()).for_each(|line| voice.say(line));
-    ensure!(output.status.code() == Some(code), "the command ended with {}: {notes}", output.status);
+    ensure!(
+        output.status.code() == Some(code),
+        "the command ended with {}: {notes}",
+        output.status
+    );
     Ok(notes.split_whitespace().last().unwrap_or_default().to_owned())
 }

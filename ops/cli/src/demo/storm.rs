@@ -1,7 +1,8 @@
 //! A burst of jobs, and the leader killed with -9 in the middle of it.
 //!
-//! Each job makes one file per start on this machine, so that starts are counted on the disk and not believed; each write and
-//! each minion's whereabouts are watched through the masters that survive.
+//! Each job makes one file per start on this machine, so that starts are counted on the disk and
+//! not believed; each write and each minion's whereabouts are watched through the masters that
+//! survive.
 
 use super::Voice;
 use super::report::Report;
@@ -39,14 +40,20 @@ pub async fn rage(
     let minions = cluster.fleet.minions.len();
     let count = RETURNS_MIN.div_ceil(minions).max(4);
     let leader = leader_of(cluster).await?;
-    let survivors: Vec<usize> = (0..cluster.fleet.masters.len()).filter(|number| *number != leader).collect();
-    anyhow::ensure!(!survivors.is_empty(), "a single master leaves no survivor; start at least three");
+    let survivors: Vec<usize> =
+        (0..cluster.fleet.masters.len()).filter(|number| *number != leader).collect();
+    anyhow::ensure!(
+        !survivors.is_empty(),
+        "a single master leaves no survivor; start at least three"
+    );
     let orphaned = attached_to(cluster, survivors[0], leader).await?;
-    let mut burst = Burst::new(&cluster.fleet.masters[leader].dir.with_file_name("starts"), JOB_SECONDS)?;
+    let mut burst =
+        Burst::new(&cluster.fleet.masters[leader].dir.with_file_name("starts"), JOB_SECONDS)?;
 
     voice.say("");
     voice.say(&format!(
-        "Now {count} jobs of {minions} returns each, and the plan; {} leads and dies in the middle.",
+        "Now {count} jobs of {minions} returns each, and the plan; \
+         {} leads and dies in the middle.",
         cluster.fleet.masters[leader].name.as_str()
     ));
     let watch = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
@@ -55,8 +62,13 @@ pub async fn rage(
     for number in 0..count {
         if number == count / 2 {
             states.begin(voice).await?;
-            let process = cluster.fleet.masters[leader].process.take().context("the leader was running")?;
-            voice.say(&format!("kill -9 {} ({})", process.id(), cluster.fleet.masters[leader].name.as_str()));
+            let process =
+                cluster.fleet.masters[leader].process.take().context("the leader was running")?;
+            voice.say(&format!(
+                "kill -9 {} ({})",
+                process.id(),
+                cluster.fleet.masters[leader].name.as_str()
+            ));
             died = Some(clock.monotonic());
             process.kill();
         }

@@ -28,9 +28,11 @@ async fn keys(cluster: &mut Cluster, voice: &mut Voice) -> anyhow::Result<()> {
     let minions = cluster.fleet.minions.len();
     for number in 0..cluster.fleet.masters.len() {
         let name = cluster.fleet.masters[number].name.clone();
-        let all =
-            move |keys: &Vec<KeyView>| keys.iter().filter(|key| key.state == KeyState::Accepted).count() == minions;
-        let seen = cluster.wait(number, &format!("{name} to hold every key"), "/v1/keys", all).await?;
+        let all = move |keys: &Vec<KeyView>| {
+            keys.iter().filter(|key| key.state == KeyState::Accepted).count() == minions
+        };
+        let seen =
+            cluster.wait(number, &format!("{name} to hold every key"), "/v1/keys", all).await?;
         voice.say(&format!("  {name}: {} accepted", seen.len()));
     }
     Ok(())
@@ -47,7 +49,8 @@ async fn ping(cluster: &Cluster, voice: &mut Voice) -> anyhow::Result<()> {
 async fn command(cluster: &Cluster, voice: &mut Voice) -> anyhow::Result<()> {
     voice.say("");
     voice.say("$ saltern run minion-1 cmd.run 'uname -sr'");
-    let view = run(cluster, 0, TargetKind::Glob, "minion-1", "cmd.run", &["uname -sr".into()]).await?;
+    let view =
+        run(cluster, 0, TargetKind::Glob, "minion-1", "cmd.run", &["uname -sr".into()]).await?;
     show(&view, voice);
     Ok(())
 }
@@ -56,7 +59,8 @@ async fn grain(cluster: &Cluster, voice: &mut Voice) -> anyhow::Result<()> {
     voice.say("");
     voice.say("$ saltern run -G 'kernel:Linux' grains.get id          (through the last master)");
     let last = cluster.fleet.masters.len() - 1;
-    let view = run(cluster, last, TargetKind::Grain, "kernel:Linux", "grains.get", &["id".into()]).await?;
+    let view =
+        run(cluster, last, TargetKind::Grain, "kernel:Linux", "grains.get", &["id".into()]).await?;
     show(&view, voice);
     Ok(())
 }
@@ -64,7 +68,8 @@ async fn grain(cluster: &Cluster, voice: &mut Voice) -> anyhow::Result<()> {
 async fn mine(cluster: &mut Cluster, voice: &mut Voice) -> anyhow::Result<()> {
     voice.say("");
     voice.say(
-        "$ saltern mine get '*' network.ip_addrs          (each minion reported to its own master; asked of master-2)",
+        "$ saltern mine get '*' network.ip_addrs          (each minion reported to its own master; \
+         asked of master-2)",
     );
     let minions = cluster.fleet.minions.len();
     let asked = other(cluster);
@@ -95,7 +100,9 @@ async fn run(
 ) -> anyhow::Result<JobView> {
     let mut client = cluster.client(number.min(cluster.fleet.masters.len() - 1));
     let job = jobs::job(kind, expression, function, arguments);
-    let view = jobs::run(&mut client, &job, PATIENCE).await.with_context(|| format!("{function} on {expression}"))?;
+    let view = jobs::run(&mut client, &job, PATIENCE)
+        .await
+        .with_context(|| format!("{function} on {expression}"))?;
     anyhow::ensure!(
         view.missing.is_empty(),
         "{function} on {expression}: {} did not return: {}",
@@ -127,7 +134,10 @@ pub fn how_to_go_on(cluster: &Cluster, voice: &mut Voice) {
     voice.say(&format!("  {cli} job list"));
     let tree = cluster.fleet.masters[0].dir.with_file_name("salt");
     if tree.exists() {
-        voice.say(&format!("  {cli} files push {} && {cli} plan '*'      (after you have edited it)", tree.display()));
+        voice.say(&format!(
+            "  {cli} files push {} && {cli} plan '*'      (after you have edited it)",
+            tree.display()
+        ));
     }
     voice.say("Ctrl-C stops everything and removes the directory.");
 }

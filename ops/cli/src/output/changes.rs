@@ -1,4 +1,5 @@
-//! A plan or a state run over many minions: one entry for each distinct change, with its minions and its diff.
+//! A plan or a state run over many minions: one entry for each distinct change, with its minions
+//! and its diff.
 
 use super::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, clean, paint};
 use super::table::Table;
@@ -26,9 +27,12 @@ impl Page for Changes {
             text.extend(self.commands.keys().flat_map(|command| command.lines()).map(detail));
         }
         let mut absent = BTreeMap::<_, Vec<_>>::new();
-        self.missing.iter().for_each(|one| absent.entry(&one.reason).or_default().push(one.minion.clone()));
+        self.missing
+            .iter()
+            .for_each(|one| absent.entry(&one.reason).or_default().push(one.minion.clone()));
         for (reason, minions) in absent {
-            text += &format!("{} {} ({})\n", paint(WARN, "no answer:"), names(&minions), clean(reason));
+            text +=
+                &format!("{} {} ({})\n", paint(WARN, "no answer:"), names(&minions), clean(reason));
         }
         text + &summary(self) + "\n"
     }
@@ -37,13 +41,25 @@ impl Page for Changes {
         let mut table = Table::new(&["MINION", "STATUS", "FUNCTION", "NAME", "SOURCE"]);
         let mut rows = Vec::new();
         for Change { state, minions } in &self.changes {
-            let row = |minion| [MinionId::as_str(minion), state.label(), &state.function, &state.name, &state.source];
+            let row = |minion| {
+                [
+                    MinionId::as_str(minion),
+                    state.label(),
+                    &state.function,
+                    &state.name,
+                    &state.source,
+                ]
+            };
             rows.extend(minions.iter().map(row));
         }
         for (message, minions) in &self.errors {
-            rows.extend(minions.iter().map(|minion| [minion.as_str(), "no state ran", "", message, ""]));
+            rows.extend(
+                minions.iter().map(|minion| [minion.as_str(), "no state ran", "", message, ""]),
+            );
         }
-        rows.extend(self.missing.iter().map(|one| [one.minion.as_str(), "no answer", "", &one.reason, ""]));
+        rows.extend(
+            self.missing.iter().map(|one| [one.minion.as_str(), "no answer", "", &one.reason, ""]),
+        );
         rows.sort_by_key(|row| row[0]);
         rows.into_iter().for_each(|row| table.row(row.map(str::to_owned)));
         table.note(summary(self));
@@ -74,14 +90,16 @@ fn detail(line: &str) -> String {
 
 fn names(minions: &[MinionId]) -> String {
     let named: Vec<_> = minions.iter().take(NAMES_MAX).map(MinionId::as_str).collect();
-    let more = (minions.len() > NAMES_MAX).then(|| format!(" and {} more", minions.len() - NAMES_MAX));
+    let more =
+        (minions.len() > NAMES_MAX).then(|| format!(" and {} more", minions.len() - NAMES_MAX));
     paint(KEY, &named.join(", ")) + &more.unwrap_or_default()
 }
 
 /// Counts each minion once.
 fn summary(all: &Changes) -> String {
     let minions = |failed: bool| {
-        let entries = all.changes.iter().filter(move |change| change.state.status.is_failure() == failed);
+        let entries =
+            all.changes.iter().filter(move |change| change.state.status.is_failure() == failed);
         entries.flat_map(|change| &change.minions)
     };
     let failed: BTreeSet<_> = minions(true).chain(all.errors.values().flatten()).collect();
@@ -92,8 +110,15 @@ fn summary(all: &Changes) -> String {
         (failed.len(), "with failures"),
         (all.missing.len(), "without an answer"),
     ];
-    let counts: Vec<_> =
-        counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
+    let counts: Vec<_> = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| format!("{count} {what}"))
+        .collect();
     let revisions = Some(all.revisions_in_words()).filter(|words| !words.is_empty());
-    format!("Minions: {}.{}", counts.join(", "), revisions.map(|words| format!(" At {words}.")).unwrap_or_default())
+    format!(
+        "Minions: {}.{}",
+        counts.join(", "),
+        revisions.map(|words| format!(" At {words}.")).unwrap_or_default()
+    )
 }

@@ -42,7 +42,13 @@ pub enum Mode {
 #[command(about = None, long_about = None)]
 pub struct Highstate {
     /// How much is shown of each state
-    #[arg(long, alias = "state_output", value_name = "MODE", default_value = "full", help_heading = "Output Options")]
+    #[arg(
+        long,
+        alias = "state_output",
+        value_name = "MODE",
+        default_value = "full",
+        help_heading = "Output Options"
+    )]
     state_output: Mode,
     /// False: leave out states that succeeded without changes
     #[arg(long, alias = "state_verbose", value_name = "BOOL", value_parser = BoolishValueParser::new(), help_heading = "Output Options")]
@@ -96,21 +102,33 @@ impl Highstate {
     /// One minion and its run; `None` if the value is not the return of one.
     pub fn entry(self, minion: &str, value: &Value, failed: bool) -> Option<String> {
         if let Some(errors) = value.as_array().filter(|_| failed && self.compiles) {
-            let errors: String = errors.iter().map(|error| format!("\n----------\n    {}", plain(error))).collect();
+            let errors: String =
+                errors.iter().map(|error| format!("\n----------\n    {}", plain(error))).collect();
             return Some(lines(BAD, &format!("{minion}:\n    Data failed to compile:{errors}")));
         }
         let entries = value.as_object().filter(|entries| !entries.is_empty())?;
-        let mut states = entries.iter().map(|(tag, data)| State::read(tag, data)).collect::<Option<Vec<_>>>()?;
+        let mut states =
+            entries.iter().map(|(tag, data)| State::read(tag, data)).collect::<Option<Vec<_>>>()?;
         states.sort_by_key(|state| state.data["__run_num__"].as_u64());
-        let worst = ["False", "None"].iter().find_map(|result| states.iter().find(|state| state.result == *result));
+        let worst = ["False", "None"]
+            .iter()
+            .find_map(|result| states.iter().find(|state| state.result == *result));
         let shown: String = states.iter().map(|state| self.state(state)).collect();
-        Some(lines(worst.map_or(TEXT, State::style), &format!("{minion}:")) + &shown + &self.summary(minion, &states))
+        Some(
+            lines(worst.map_or(TEXT, State::style), &format!("{minion}:"))
+                + &shown
+                + &self.summary(minion, &states),
+        )
     }
 
     fn state(self, state: &State<'_>) -> String {
         let clean = state.result == "True" && !state.changed && state.data["__may_run__"] != true;
-        let among = |results: Option<Results>| results.is_some_and(|results| results.0.contains(&Some(state.result)));
-        if among(self.state_output_exclude) || (clean && (self.output_diff || self.state_verbose == Some(false))) {
+        let among = |results: Option<Results>| {
+            results.is_some_and(|results| results.0.contains(&Some(state.result)))
+        };
+        if among(self.state_output_exclude)
+            || (clean && (self.output_diff || self.state_verbose == Some(false)))
+        {
             return String::new();
         }
         let terse = match self.state_output {
@@ -119,39 +137,56 @@ impl Highstate {
             Mode::Mixed | Mode::MixedId => state.result != "False",
             Mode::Changes | Mode::ChangesId => clean,
         };
-        let by_id = matches!(self.state_output, Mode::FullId | Mode::TerseId | Mode::MixedId | Mode::ChangesId);
+        let by_id = matches!(
+            self.state_output,
+            Mode::FullId | Mode::TerseId | Mode::MixedId | Mode::ChangesId
+        );
         let name = if by_id { state.id } else { state.name };
-        let text =
-            if terse || among(self.state_output_terse) { state.terse(name) } else { state.full(name, self.sources) };
+        let text = if terse || among(self.state_output_terse) {
+            state.terse(name)
+        } else {
+            state.full(name, self.sources)
+        };
         let notes = [
             ("Warnings", "warnings", BAD),
             ("Asked", "__commands__", TEXT),
             ("Jinja ran", "__template_commands__", TEXT),
         ];
-        let notes =
-            notes.into_iter().filter(|(_, key, _)| state.data[key].is_array() && (!terse || *key == "warnings"));
+        let notes = notes
+            .into_iter()
+            .filter(|(_, key, _)| state.data[key].is_array() && (!terse || *key == "warnings"));
         text + &notes
             .map(|(label, key, style)| lines(style, &field(label, &plain(&state.data[key]))))
             .collect::<String>()
     }
 
     fn summary(self, minion: &str, states: &[State<'_>]) -> String {
-        let count = |counts: &dyn Fn(&State<'_>) -> bool| states.iter().filter(|state| counts(state)).count();
-        let [good, failed, pending] = ["True", "False", "None"].map(|result| count(&|state| state.result == result));
+        let count = |counts: &dyn Fn(&State<'_>) -> bool| {
+            states.iter().filter(|state| counts(state)).count()
+        };
+        let [good, failed, pending] =
+            ["True", "False", "None"].map(|result| count(&|state| state.result == result));
         let warnings = count(&|state| state.data["warnings"].is_array());
         let width = "Succeeded: ".len() + good.max(failed).max(pending).to_string().len();
-        let row = |label: &str, figure: String| format!("{label}: {figure:>0$}", width - label.len() - 2);
+        let row =
+            |label: &str, figure: String| format!("{label}: {figure:>0$}", width - label.len() - 2);
         let details = [("unchanged", pending), ("changed", count(&|state| state.changed))];
-        let details: Vec<String> =
-            details.iter().filter(|(_, count)| *count > 0).map(|(word, count)| format!("{word}={count}")).collect();
-        let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+        let details: Vec<String> = details
+            .iter()
+            .filter(|(_, count)| *count > 0)
+            .map(|(word, count)| format!("{word}={count}"))
+            .collect();
+        let details =
+            if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
         let rule = "-".repeat(width);
         let of_failed = if failed > 0 { BAD } else { KEY };
         let mut out = lines(KEY, &format!("\nSummary for {minion}\n{rule}"));
         out += &lines(TEXT, &(row("Succeeded", (good + pending).to_string()) + &details));
         out += &lines(of_failed, &row("Failed", failed.to_string()));
         if self.state_output_pct {
-            let share = |count: usize| format!("{:?}", (count as f64 * 10_000.0 / states.len() as f64).round() / 100.0);
+            let share = |count: usize| {
+                format!("{:?}", (count as f64 * 10_000.0 / states.len() as f64).round() / 100.0)
+            };
             out += &(lines(TEXT, &row("Success %", share(good + pending)))
                 + &lines(of_failed, &row("Failure %", share(failed))));
         }
@@ -187,7 +222,10 @@ impl<'a> State<'a> {
         let (module, rest) = tag.split_once("_|-")?;
         let (id, rest) = rest.split_once("_|-")?;
         let (name, function) = rest.rsplit_once("_|-")?;
-        let result = data.get("result")?.as_bool().map_or("None", |good| if good { "True" } else { "False" });
+        let result = data
+            .get("result")?
+            .as_bool()
+            .map_or("None", |good| if good { "True" } else { "False" });
         let changed = data["changes"].as_object().is_some_and(|changes| !changes.is_empty());
         Some(Self { id, name, function: format!("{module}.{function}"), result, changed, data })
     }
@@ -212,23 +250,39 @@ impl<'a> State<'a> {
         lines(
             style,
             &format!(
-                "  Name: {name} - Function: {function} - Result: {verdict} - Started: {started} - Duration: {ms} ms"
+                "  Name: {name} - Function: {function} - Result: {verdict} - Started: \
+                 {started} - Duration: {ms} ms"
             ),
         )
     }
 
     fn full(&self, name: &str, with_source: bool) -> String {
-        let [comment, started, ms] = ["comment", "start_time", "duration"].map(|key| plain(&self.data[key]));
-        let mut rows = vec!["----------".into(), field("ID", self.id), field("Function", &self.function)];
+        let [comment, started, ms] =
+            ["comment", "start_time", "duration"].map(|key| plain(&self.data[key]));
+        let mut rows =
+            vec!["----------".into(), field("ID", self.id), field("Function", &self.function)];
         rows.extend((name != self.id).then(|| field("Name", name)));
-        rows.extend((self.data["__engine__"] == "salt").then(|| field("Engine", "stock Salt, through the bridge")));
+        rows.extend(
+            (self.data["__engine__"] == "salt")
+                .then(|| field("Engine", "stock Salt, through the bridge")),
+        );
         if let Some(source) = self.data["__source__"].as_str().filter(|_| with_source) {
-            let revision = self.data["__revision__"].as_str().map(|revision| format!(" in revision {revision:.12}"));
+            let revision = self.data["__revision__"]
+                .as_str()
+                .map(|revision| format!(" in revision {revision:.12}"));
             rows.push(field("Source", &format!("{source}{}", revision.unwrap_or_default())));
         }
-        rows.extend([field("Result", self.result), field("Comment", comment.trim()), field("Started", &started)]);
+        rows.extend([
+            field("Result", self.result),
+            field("Comment", comment.trim()),
+            field("Started", &started),
+        ]);
         rows.extend([field("Duration", &format!("{ms} ms")), field("Changes", "  ")]);
-        let changes = if self.changed { nested::indented(&self.data["changes"], INDENT) } else { String::new() };
+        let changes = if self.changed {
+            nested::indented(&self.data["changes"], INDENT)
+        } else {
+            String::new()
+        };
         lines(self.style(), &rows.join("\n")) + &changes
     }
 }

@@ -1,5 +1,5 @@
-//! One JSON document, indented by four as Salt's. Invisible characters are escaped, as JSON allows: programs read the
-//! same text, and no terminal obeys them.
+//! One JSON document, indented by four as Salt's. Invisible characters are escaped, as JSON allows:
+//! programs read the same text, and no terminal obeys them.
 
 use saltern_wire::Value;
 use saltern_wire::value::is_hidden;
@@ -13,12 +13,14 @@ pub fn text(value: &Value) -> String {
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
     match value.serialize(&mut serializer) {
         Ok(()) => visible(&String::from_utf8_lossy(&bytes)) + "\n",
-        // A Vec takes every byte and a Value has no unrepresentable part; the compact form cannot fail either.
+        // A Vec takes every byte and a Value has no unrepresentable part; the compact form cannot
+        // fail either.
         Err(_) => format!("{value}\n"),
     }
 }
 
-/// A JSON text with every hidden letter but line ends, which stand between values only, as `\uXXXX`.
+/// A JSON text with every hidden letter but line ends, which stand between values only, as
+/// `\uXXXX`.
 pub(crate) fn visible(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for letter in json.chars() {
@@ -42,7 +44,10 @@ mod tests {
     fn hidden_letters_are_written_by_number_and_read_as_they_were() {
         let value = json!({"a": "\u{9b}31m exe.\u{202e}gpj \u{e0041}\u{7f}\r\né"});
         for shown in [text(&value), super::super::ndjson::line(&value)] {
-            assert!(shown.trim_end().chars().all(|letter| letter == '\n' || !is_hidden(letter)), "{shown:?}");
+            assert!(
+                shown.trim_end().chars().all(|letter| letter == '\n' || !is_hidden(letter)),
+                "{shown:?}"
+            );
             assert_eq!(serde_json::from_str::<Value>(&shown).expect("JSON"), value);
         }
     }

@@ -7,9 +7,9 @@
 //!                          ── table ─▶ columns, never cut         ─┘
 //! ```
 //!
-//! **Invariants.** json, yaml and ndjson hold the same words as the API. Control characters in what a minion returned never
-//! reach the terminal: nested and table show them as `?`, the others escape them. Colours are added while text is made and
-//! taken out by the screen that has none.
+//! **Invariants.** json, yaml and ndjson hold the same words as the API. Control characters in what
+//! a minion returned never reach the terminal: nested and table show them as `?`, the others escape
+//! them. Colours are added while text is made and taken out by the screen that has none.
 
 mod changes;
 pub mod highstate;

@@ -1,8 +1,8 @@
 //! Salt's `nested` form: the shape, the order and the colours that operators know.
 //!
-//! Objects are indented by four under `----------` (except at the left edge), their keys sorted; lists are `- item`, nested
-//! ones under `|_`; text is shown line by line; True, False and None as Python writes them. Keys are red instead of cyan in
-//! what failed.
+//! Objects are indented by four under `----------` (except at the left edge), their keys sorted;
+//! lists are `- item`, nested ones under `|_`; text is shown line by line; True, False and None as
+//! Python writes them. Keys are red instead of cyan in what failed.
 
 use super::style::{self, BAD, KEY, SCALAR, TEXT};
 use anstyle::Style;
@@ -11,7 +11,8 @@ use saltern_wire::Value;
 /// How a value is laid out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Layout {
-    /// Keys in their own order instead of sorted: for documents of ours that lead with what matters.
+    /// Keys in their own order instead of sorted: for documents of ours that lead with what
+    /// matters.
     pub ordered: bool,
     /// Keys in red: what failed.
     pub failed: bool,
@@ -101,9 +102,12 @@ impl Writer {
                 self.line(indent, self.key_style(TEXT), "|_", "");
                 self.value(item, indent + 2, "");
             }
-            // Python's form shows nothing at all for an empty text; a member of a list should be seen.
+            // Python's form shows nothing at all for an empty text; a member of a list should be
+            // seen.
             Value::String(text) if text.is_empty() => self.line(indent, TEXT, "-", ""),
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => self.value(item, indent, "- "),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+                self.value(item, indent, "- ")
+            }
         }
     }
 
@@ -130,16 +134,23 @@ mod tests {
     fn prints_as_in_the_transcripts() {
         check(&json!({"web-a": true}), "web-a:\n    True\n");
         check(&json!({"web-b": ""}), "web-b:\n");
-        check(&json!({"web-a": "'no.such_fn' is not available."}), "web-a:\n    'no.such_fn' is not available.\n");
+        check(
+            &json!({"web-a": "'no.such_fn' is not available."}),
+            "web-a:\n    'no.such_fn' is not available.\n",
+        );
         check(
             &json!({"web-a": {"stdout": "hi", "pid": 24984, "stderr": "", "retcode": 0}}),
-            "web-a:\n    ----------\n    pid:\n        24984\n    retcode:\n        0\n    stderr:\n    stdout:\n        hi\n",
+            "web-a:\n    ----------\n    pid:\n        24984\n    retcode:\n        0\n    \
+             stderr:\n    stdout:\n        hi\n",
         );
         check(
             &json!({"web-a": {"os": "Debian", "osrelease": "12"}}),
             "web-a:\n    ----------\n    os:\n        Debian\n    osrelease:\n        12\n",
         );
-        check(&json!({"down": [], "up": ["web-a", "web-b"]}), "down:\nup:\n    - web-a\n    - web-b\n");
+        check(
+            &json!({"down": [], "up": ["web-a", "web-b"]}),
+            "down:\nup:\n    - web-a\n    - web-b\n",
+        );
         check(
             &json!({"20261123000528429535": {
                 "Arguments": ["20261123000523274339"], "Function": "saltutil.find_job",
@@ -178,8 +189,14 @@ mod tests {
 
     #[test]
     fn colours_are_salts_and_escapes_of_others_do_not_pass() {
-        assert_eq!(text(&json!({"a": true}), SALT), "\u{1b}[36ma\u{1b}[0m:\n    \u{1b}[1m\u{1b}[33mTrue\u{1b}[0m\n");
-        assert_eq!(text(&json!({"a": "x"}), FAILED), "\u{1b}[31ma\u{1b}[0m:\n    \u{1b}[32mx\u{1b}[0m\n");
+        assert_eq!(
+            text(&json!({"a": true}), SALT),
+            "\u{1b}[36ma\u{1b}[0m:\n    \u{1b}[1m\u{1b}[33mTrue\u{1b}[0m\n"
+        );
+        assert_eq!(
+            text(&json!({"a": "x"}), FAILED),
+            "\u{1b}[31ma\u{1b}[0m:\n    \u{1b}[32mx\u{1b}[0m\n"
+        );
         check(&json!({"a": "\u{1b}]0;title\u{7}\u{9b}31m"}), "a:\n    ?]0;title??31m\n");
     }
 }

@@ -31,7 +31,9 @@ impl Screen {
         };
         let out = io::stdout();
         let err = io::stderr();
-        let shows = |found: anstream::ColorChoice| when == ColorWhen::Always || found != anstream::ColorChoice::Never;
+        let shows = |found: anstream::ColorChoice| {
+            when == ColorWhen::Always || found != anstream::ColorChoice::Never
+        };
         let color_out = shows(anstream::AutoStream::new(&mut out.lock(), choice).current_choice());
         let color_err = shows(anstream::AutoStream::new(&mut err.lock(), choice).current_choice());
         Self::new(Box::new(out), Box::new(err), format, color_out, color_err)
@@ -48,8 +50,8 @@ impl Screen {
         Self { out, err, color_out, color_err, format, stamp: None }
     }
 
-    /// Wraps the documents of json and yaml from now on: `stamp`, an object that says of when they are, with the document as
-    /// its `value`.
+    /// Wraps the documents of json and yaml from now on: `stamp`, an object that says of when they
+    /// are, with the document as its `value`.
     pub fn stamp(&mut self, stamp: Value) {
         self.stamp = Some(stamp);
     }
@@ -73,13 +75,18 @@ impl Screen {
     /// Writes a page to stdout.
     pub fn show(&mut self, page: &dyn Page) -> io::Result<()> {
         let text = match (&self.stamp, self.format) {
-            (Some(stamp), Format::Json | Format::Yaml) => super::text(&Stamped { stamp, page }, self.format),
-            (Some(_), Format::Nested | Format::Ndjson | Format::Table) | (None, _) => super::text(page, self.format),
+            (Some(stamp), Format::Json | Format::Yaml) => {
+                super::text(&Stamped { stamp, page }, self.format)
+            }
+            (Some(_), Format::Nested | Format::Ndjson | Format::Table) | (None, _) => {
+                super::text(page, self.format)
+            }
         };
         self.data(&text)
     }
 
-    /// Writes text to stdout at once. Only what people read has colours to take out; documents go as they are.
+    /// Writes text to stdout at once. Only what people read has colours to take out; documents go
+    /// as they are.
     pub fn data(&mut self, text: &str) -> io::Result<()> {
         put(&mut self.out, text, self.color_out || !self.format.is_for_people())
     }
@@ -90,8 +97,8 @@ impl Screen {
         self.out.flush()
     }
 
-    /// Says on stderr what is under way, on one line that the next one replaces; an empty one takes it away. Nothing is said
-    /// where stderr is no terminal.
+    /// Says on stderr what is under way, on one line that the next one replaces; an empty one takes
+    /// it away. Nothing is said where stderr is no terminal.
     pub fn progress(&mut self, line: &str) -> io::Result<()> {
         if !io::IsTerminal::is_terminal(&io::stderr()) {
             return Ok(());

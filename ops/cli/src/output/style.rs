@@ -27,10 +27,12 @@ pub fn paint(style: Style, text: &str) -> String {
     format!("{style}{text}{style:#}")
 }
 
-/// `text` with every letter but the tab that cannot be seen as `?`: what a minion returns must not steer the operator's terminal, or
-/// look like something else there.
+/// `text` with every letter but the tab that cannot be seen as `?`: what a minion returns must not
+/// steer the operator's terminal, or look like something else there.
 pub fn clean(text: &str) -> String {
-    text.chars().map(|letter| if is_hidden(letter) && letter != '\t' { '?' } else { letter }).collect()
+    text.chars()
+        .map(|letter| if is_hidden(letter) && letter != '\t' { '?' } else { letter })
+        .collect()
 }
 
 /// `text` without colours.

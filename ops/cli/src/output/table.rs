@@ -1,4 +1,5 @@
-//! Columns under upper-case headings: nothing is wrapped or cut, so that the lines can be cut by other tools.
+//! Columns under upper-case headings: nothing is wrapped or cut, so that the lines can be cut by
+//! other tools.
 
 use super::style;
 

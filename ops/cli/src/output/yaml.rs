@@ -3,16 +3,12 @@
 use saltern_wire::Value;
 use saltern_wire::value::is_hidden;
 
-/// `value` in block style, ended. JSON is YAML: it stands in for what the writer refuses, and for what it would write in letters that
-/// cannot be seen.
+/// `value` in block style, ended. JSON is YAML: it stands in for what the writer refuses, and for
+/// what it would write in letters that cannot be seen.
 pub fn text(value: &Value) -> String {
     match serde_saphyr::to_string(value) {
         Ok(text) if text.chars().all(|letter| letter == '\n' || !is_hidden(letter)) => {
-            if text.ends_with('\n') {
-                text
-            } else {
-                text + "\n"
-            }
+            if text.ends_with('\n') { text } else { text + "\n" }
         }
         Ok(_) | Err(_) => super::json::text(value),
     }
@@ -31,7 +27,8 @@ mod tests {
             json!("text"),
             json!([]),
         ] {
-            let read: Value = serde_saphyr::from_str(&text(&value)).unwrap_or_else(|error| panic!("{value}: {error}"));
+            let read: Value = serde_saphyr::from_str(&text(&value))
+                .unwrap_or_else(|error| panic!("{value}: {error}"));
             assert_eq!(read, value, "{}", text(&value));
         }
     }

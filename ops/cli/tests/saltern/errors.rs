@@ -1,4 +1,5 @@
-//! Messages that no test of another file meets: each is provoked here, says what to do, and ends with its code.
+//! Messages that no test of another file meets: each is provoked here, says what to do, and ends
+//! with its code.
 
 use crate::master::{Master, Reply, Then, answer, refuse};
 use crate::shell::{saltern, saltern_with};
@@ -44,14 +45,23 @@ async fn what_cannot_be_used_is_named_with_the_remedy() {
         .is(64, "")
         .says("give a PEM file with the cluster's CA certificate");
     let many = vec!["/a"; 65].join(",");
-    saltern(&["--server", &many, "key", "list"]).await.is(64, "").says("servers are named; name 1 to");
+    saltern(&["--server", &many, "key", "list"])
+        .await
+        .is(64, "")
+        .says("servers are named; name 1 to");
     let master = Master::start(dir.path(), "m1", |_| answer(json!({"job_ttl_ms": 1})));
-    saltern(&[&master.server(), "config", "get", "jobttl"]).await.is(64, "").says("there is no setting");
+    saltern(&[&master.server(), "config", "get", "jobttl"])
+        .await
+        .is(64, "")
+        .says("there is no setting");
     saltern(&[&master.server(), "key", "accept", "web-a", "--watch"])
         .await
         .is(64, "")
         .says("--watch repeats what only reads");
-    saltern(&["completion", "bash", "--watch"]).await.is(64, "").says("--watch repeats what only reads");
+    saltern(&["completion", "bash", "--watch"])
+        .await
+        .is(64, "")
+        .says("--watch repeats what only reads");
     saltern(&[&master.server(), "doctor", "--as-of"])
         .await
         .is(64, "")
@@ -63,10 +73,19 @@ async fn what_cannot_be_used_is_named_with_the_remedy() {
 async fn a_full_disk_behind_stdout_is_an_error_of_its_own() {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-    command.args(["completion", "bash"]).env_clear().stdin(Stdio::null()).stdout(full).stderr(Stdio::piped());
+    command
+        .args(["completion", "bash"])
+        .env_clear()
+        .stdin(Stdio::null())
+        .stdout(full)
+        .stderr(Stdio::piped());
     let output = command.spawn().expect("it starts").wait_with_output().await.expect("it ends");
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(74) && said.contains("cannot write: "), "{:?}: {said}", output.status);
+    assert!(
+        output.status.code() == Some(74) && said.contains("cannot write: "),
+        "{:?}: {said}",
+        output.status
+    );
 }
 
 /// A stream that breaks in the middle is said with `-v`, and the next master tells the rest.
@@ -74,8 +93,11 @@ async fn a_full_disk_behind_stdout_is_an_error_of_its_own() {
 async fn a_stream_that_breaks_off_is_said() {
     let dir = tempfile::tempdir().expect("a directory");
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Break);
-    let master =
-        Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")));
+    let master = Master::start(
+        dir.path(),
+        "m1",
+        script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")),
+    );
     saltern(&[&master.server(), "run", "-v", "-t", "2", "*", "test.ping"])
         .await
         .says("the stream broke off: ")
@@ -99,7 +121,10 @@ async fn the_doctor_counts_what_is_wrong() {
     };
     let master = Master::start(dir.path(), "m1", script);
     let ended = saltern(&[&master.server(), "doctor", "--no-local"]).await;
-    assert!(ended.code == 1 && ended.out.contains("ERROR quorum of cluster: quorum NO"), "{ended:?}");
+    assert!(
+        ended.code == 1 && ended.out.contains("ERROR quorum of cluster: quorum NO"),
+        "{ended:?}"
+    );
     assert!(ended.out.contains("ERROR ports of m1: not reached from here"), "{ended:?}");
     ended.says("ERROR: 2 things are wrong");
 }
@@ -112,14 +137,21 @@ async fn a_watched_read_is_repeated() {
     let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
     let reports = dir.path().join("reports").display().to_string();
     // One that shares its session with every repetition, and one that asks by itself.
-    for (words, asks) in [(vec!["key", "list"], 3), (vec!["drill", "report", "--reports", &reports], 0)] {
+    for (words, asks) in
+        [(vec!["key", "list"], 3), (vec!["drill", "report", "--reports", &reports], 0)]
+    {
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
         command.args([&master.server(), "-o", "json", "--watch=300ms"]).args(&words).env_clear();
-        let mut child =
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("it starts");
+        let mut child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .expect("it starts");
         let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
         for _ in 0..3 {
-            let line = tokio::time::timeout(std::time::Duration::from_secs(60), lines.next_line()).await;
+            let line =
+                tokio::time::timeout(std::time::Duration::from_secs(60), lines.next_line()).await;
             assert_eq!(line.expect("in time").expect("a line").as_deref(), Some("[]"), "{words:?}");
         }
         assert!(master.asked().len() >= asks);

@@ -1,5 +1,5 @@
-//! Masters that are gone, frozen, without a quorum, or die in the middle: the program goes on at the next one, writes
-//! nothing twice and shows nothing twice.
+//! Masters that are gone, frozen, without a quorum, or die in the middle: the program goes on at
+//! the next one, writes nothing twice and shows nothing twice.
 
 use crate::master::{Asked, Master, Reply, Then, answer, refuse};
 use crate::shell::saltern;
@@ -22,7 +22,8 @@ async fn a_write_goes_on_at_the_next_master_under_the_same_name() {
     let mut arguments: Vec<&str> = servers.iter().map(String::as_str).collect();
     arguments.extend(["key", "accept", "web-a"]);
     saltern(&arguments).await.is(0, "Key for minion web-a accepted.\n");
-    let names: Vec<_> = [&dying, &cut_off, &well].map(|master| master.asked()[0].request.clone()).into();
+    let names: Vec<_> =
+        [&dying, &cut_off, &well].map(|master| master.asked()[0].request.clone()).into();
     assert!(names[0].as_ref().is_some_and(|name| name.len() == 32), "{names:?}");
     assert!(names.iter().all(|name| *name == names[0]), "{names:?}");
 }
@@ -41,7 +42,9 @@ async fn a_frozen_master_costs_two_seconds() {
 #[tokio::test]
 async fn no_quorum_anywhere_is_75_and_a_dead_master_makes_it_unknown() {
     let dir = tempfile::tempdir().expect("a directory");
-    let one = Master::start(dir.path(), "m1", |_| refuse("no_quorum", "no quorum: 1 of 3 masters answers"));
+    let one = Master::start(dir.path(), "m1", |_| {
+        refuse("no_quorum", "no quorum: 1 of 3 masters answers")
+    });
     let dying = Master::start(dir.path(), "m2", |_| Reply::Hangup);
     saltern(&[&one.server(), "--server=/nonexistent", "key", "accept", "web-a"])
         .await
@@ -67,7 +70,9 @@ async fn an_unknown_outcome_is_asked_for_again_under_the_same_name() {
             _ => changed(request),
         }
     });
-    saltern(&[&master.server(), "key", "accept", "web-a"]).await.is(0, "Key for minion web-a accepted.\n");
+    saltern(&[&master.server(), "key", "accept", "web-a"])
+        .await
+        .is(0, "Key for minion web-a accepted.\n");
     let asked = master.asked();
     assert_eq!((asked.len(), &asked[0].request), (2, &asked[1].request));
 }
@@ -78,7 +83,8 @@ async fn a_run_goes_on_when_its_master_dies_and_shows_each_minion_once() {
     let gone = || Reply::Hangup;
     let half = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Break);
     let whole = || {
-        let events = vec![returned("web-a", json!(true), 0), returned("web-b", json!(true), 0), done()];
+        let events =
+            vec![returned("web-a", json!(true), 0), returned("web-b", json!(true), 0), done()];
         Reply::Events(events, Then::End)
     };
     let dying = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], half, gone));
@@ -94,13 +100,19 @@ async fn a_run_goes_on_when_its_master_dies_and_shows_each_minion_once() {
 async fn a_job_is_not_forgotten_when_every_master_goes() {
     let dir = tempfile::tempdir().expect("a directory");
     let half = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
-    let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], half, || Reply::Hangup));
-    let ended = saltern(&[&master.server(), "run", "-t", "4", "*", "test.ping", "-o", "json"]).await;
+    let master =
+        Master::start(dir.path(), "m1", script(&["web-a", "web-b"], half, || Reply::Hangup));
+    let ended =
+        saltern(&[&master.server(), "run", "-t", "4", "*", "test.ping", "-o", "json"]).await;
     assert_eq!(ended.code, 69, "{}", ended.err);
-    let document: serde_json::Value = serde_json::from_str(&ended.out).expect("what is known is printed");
+    let document: serde_json::Value =
+        serde_json::from_str(&ended.out).expect("what is known is printed");
     assert_eq!(document["jid"], JID);
     assert_eq!(document["returns"]["web-a"]["return"], true);
-    assert_eq!(document["missing"][0], json!({"minion": "web-b", "reason": "not known: no master answered"}));
+    assert_eq!(
+        document["missing"][0],
+        json!({"minion": "web-b", "reason": "not known: no master answered"})
+    );
     ended.says(&format!("saltern job show {JID}"));
 }
 
@@ -112,11 +124,24 @@ async fn events_are_shown_once_across_masters() {
         Reply::Events(vec![event(5, 0, "salt/key"), event(6, 0, "salt/job/1/new")], Then::Break)
     });
     let second = Master::start(dir.path(), "m2", move |_| {
-        let events = vec![event(6, 0, "salt/job/1/new"), event(6, 1, "salt/job/1/ret/web-a"), event(7, 0, "salt/key")];
+        let events = vec![
+            event(6, 0, "salt/job/1/new"),
+            event(6, 1, "salt/job/1/ret/web-a"),
+            event(7, 0, "salt/key"),
+        ];
         Reply::Events(events, Then::Silence)
     });
-    let ended =
-        saltern(&[&first.server(), &second.server(), "event", "watch", "--tag", "salt/job/*", "--count", "2"]).await;
+    let ended = saltern(&[
+        &first.server(),
+        &second.server(),
+        "event",
+        "watch",
+        "--tag",
+        "salt/job/*",
+        "--count",
+        "2",
+    ])
+    .await;
     let stamp = r#"{"id":"web-a","_stamp":"2026-11-23T00:06:30.290718Z"}"#;
     ended
         .is(0, &format!("salt/job/1/new\t{stamp}\nsalt/job/1/ret/web-a\t{stamp}\n"))
@@ -132,5 +157,8 @@ async fn an_event_that_cannot_be_read_is_passed_over_with_a_warning() {
         Reply::Events(vec![event(5, deep), event(6, json!({"id": "web-a"}))], Then::Silence)
     });
     let ended = saltern(&[&master.server(), "event", "watch", "--count", "1"]).await;
-    assert!(ended.code == 0 && ended.out.contains("web-a") && ended.err.contains("WARNING"), "{ended:?}");
+    assert!(
+        ended.code == 0 && ended.out.contains("web-a") && ended.err.contains("WARNING"),
+        "{ended:?}"
+    );
 }

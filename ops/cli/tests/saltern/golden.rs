@@ -1,18 +1,20 @@
-//! Salt's programs in front of masters that answer what Salt's own master had recorded: every transcript of a real Salt is met
-//! byte for byte, or replaced in `ops/docs/reference/differences-from-salt.md`.
+//! Salt's programs in front of masters that answer what Salt's own master had recorded: every
+//! transcript of a real Salt is met byte for byte, or replaced in
+//! `ops/docs/reference/differences-from-salt.md`.
 //!
 //! A transcript is stdout, then stderr, then the exit code.
 
 use crate::master::{Asked, Master, Reply, Then, answer, refuse};
 use crate::waiting::{done, returned};
-use saltern_wire::batch::{BatchSize, BatchView, BatchPolicy, JobStatus};
+use saltern_wire::batch::{BatchPolicy, BatchSize, BatchView, JobStatus};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-const TRANSCRIPTS: [&str; 2] = [include_str!("../golden/transcript.txt"), include_str!("../golden/transcript2.txt")];
+const TRANSCRIPTS: [&str; 2] =
+    [include_str!("../golden/transcript.txt"), include_str!("../golden/transcript2.txt")];
 
 const DIFFERENCES: &str = include_str!("../../../docs/reference/differences-from-salt.md");
 
@@ -40,7 +42,9 @@ fn blocks() -> Vec<Block> {
                 open = Some(Block { command: command.to_owned(), output: String::new() });
             } else if let Some(mut block) = open.take() {
                 // Python's own complaints.
-                if !line.starts_with("[WARNING ] unclosed") && !line.starts_with("unclosed MasterMinion") {
+                if !line.starts_with("[WARNING ] unclosed")
+                    && !line.starts_with("unclosed MasterMinion")
+                {
                     block.output += &format!("{line}\n");
                 }
                 if line.starts_with("[rc=") {
@@ -56,7 +60,8 @@ fn blocks() -> Vec<Block> {
     blocks
 }
 
-/// A list of jobs without Salt's own runners, which are no jobs here: each job begins at the left edge.
+/// A list of jobs without Salt's own runners, which are no jobs here: each job begins at the left
+/// edge.
 fn without_runners(output: &str) -> String {
     let Some(at) = output.find("        runner.") else { return output.to_owned() };
     let begin = output[..at].rfind("\n2026").map_or(0, |before| before + 1);
@@ -99,43 +104,67 @@ fn returns(command: &str) -> Vec<Value> {
             let value = json!({"pid": 24984, "retcode": 0, "stderr": "", "stdout": "hi"});
             vec![returned("web-a", value, 0)]
         }
-        "salt web-a state.apply" => {
-            state_run(json!({"diff": "New file"}), [("44.136141", 93.043), ("44.230533", 0.296), ("44.230929", 0.401)])
-        }
+        "salt web-a state.apply" => state_run(
+            json!({"diff": "New file"}),
+            [("44.136141", 93.043), ("44.230533", 0.296), ("44.230929", 0.401)],
+        ),
         "salt web-a state.apply --state-output=terse" => {
             state_run(json!({}), [("52.169951", 52.021), ("52.223249", 0.254), ("52.223584", 0.33)])
         }
         "salt web-a test.version --out=json" => vec![returned("web-a", json!("3008.3"), 0)],
-        "salt * grains.item os osrelease" => both("web-a", "web-b", json!({"os": "Debian", "osrelease": "12"}), 0),
-        "salt --summary * test.ping" | "salt -b 1 * test.ping" => both("web-b", "web-a", json!(true), 0),
+        "salt * grains.item os osrelease" => {
+            both("web-a", "web-b", json!({"os": "Debian", "osrelease": "12"}), 0)
+        }
+        "salt --summary * test.ping" | "salt -b 1 * test.ping" => {
+            both("web-b", "web-a", json!(true), 0)
+        }
         timed if timed.starts_with("salt -t 5") => vec![returned("web-a", json!(true), 0)],
         _ => both("web-a", "web-b", json!(true), 0),
     }
 }
 
-/// The run of the transcript, with these changes of its file, and with second and duration of each state.
+/// The run of the transcript, with these changes of its file, and with second and duration of each
+/// state.
 fn state_run(of_file: Value, times: [(&str, f64); 3]) -> Vec<Value> {
-    let pretended = json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}});
+    let pretended =
+        json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}});
     let states = [
-        ("file_|-/srv/demo/demo-web-a_|-/srv/demo/demo-web-a_|-managed", "File /srv/demo/demo-web-a updated", of_file),
+        (
+            "file_|-/srv/demo/demo-web-a_|-/srv/demo/demo-web-a_|-managed",
+            "File /srv/demo/demo-web-a updated",
+            of_file,
+        ),
         ("test_|-ok_|-ok_|-succeed_with_changes", "Success!", pretended),
         ("test_|-bad_|-bad_|-fail_without_changes", "Failure!", json!({})),
     ];
-    let run =
-        states.into_iter().zip(times).enumerate().rev().map(|(number, ((tag, comment, changes), (second, ms)))| {
+    let run = states.into_iter().zip(times).enumerate().rev().map(
+        |(number, ((tag, comment, changes), (second, ms)))| {
             let state = json!({
                 "result": number < 2, "comment": comment, "changes": changes,
                 "__run_num__": number, "start_time": format!("00:05:{second}"), "duration": ms,
             });
             (tag, state)
-        });
+        },
+    );
     vec![returned("web-a", run.collect(), 2)]
 }
 
 /// A batch with one minion at a time.
 fn batch(held: u32, running: u32) -> Value {
-    let policy = BatchPolicy { size: BatchSize::Minions(1), wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
-    let view = BatchView { policy, slots: 1, held, running, cooling_down: 0, status: JobStatus::default() };
+    let policy = BatchPolicy {
+        size: BatchSize::Minions(1),
+        wait_ms: 0,
+        failhard: false,
+        slot_timeout_ms: 60_000,
+    };
+    let view = BatchView {
+        policy,
+        slots: 1,
+        held,
+        running,
+        cooling_down: 0,
+        status: JobStatus::default(),
+    };
     let mut event = serde_json::to_value(view).expect("JSON");
     event["event"] = json!("batch");
     event
@@ -144,10 +173,14 @@ fn batch(held: u32, running: u32) -> Value {
 /// The job as it is looked up: in a batch the second look is after the second turn.
 fn record(command: &str, jid: &str, looks: &AtomicUsize) -> Reply {
     let look = looks.fetch_add(1, Ordering::SeqCst);
-    let waiting = |minion: &str| json!({"minion": minion, "state": "waiting", "reason": "not delivered yet"});
+    let waiting =
+        |minion: &str| json!({"minion": minion, "state": "waiting", "reason": "not delivered yet"});
     let missing = match (command.starts_with("salt -b"), look) {
         (true, 0) => {
-            vec![json!({"minion": "web-a", "state": "held", "reason": "its turn has not come"}), waiting("web-b")]
+            vec![
+                json!({"minion": "web-a", "state": "held", "reason": "its turn has not come"}),
+                waiting("web-b"),
+            ]
         }
         (true, _) => vec![waiting("web-a")],
         (false, _) => vec![waiting("web-b")],
@@ -161,18 +194,27 @@ fn record(command: &str, jid: &str, looks: &AtomicUsize) -> Reply {
 
 /// What the master answers during a command.
 fn script(command: String, output: String) -> impl Fn(&Asked) -> Reply + Send + Sync + 'static {
-    let jid = JIDS.iter().find(|(shown, _)| *shown == command).map_or("20261123000501545086", |(_, jid)| jid);
+    let jid = JIDS
+        .iter()
+        .find(|(shown, _)| *shown == command)
+        .map_or("20261123000501545086", |(_, jid)| jid);
     let looks = AtomicUsize::new(0);
     move |asked| match asked.line.split('?').next().unwrap_or_default() {
         "GET /v1/keys" => answer(json!([key("web-a"), key("web-b")])),
-        "GET /v1/minions" => minions(if output.contains("\"down\": [\n") { "disconnected" } else { "connected" }),
+        "GET /v1/minions" => {
+            minions(if output.contains("\"down\": [\n") { "disconnected" } else { "connected" })
+        }
         "GET /v1/cluster/status" => status(),
         "GET /v1/jobs" if asked.line.contains("active=true") => answer(json!({"jobs": []})),
         "GET /v1/jobs" => answer(json!({"jobs": listed(&output)})),
-        "POST /v1/jobs" if asked.body["target"]["expression"] == "nope*" => refuse("no_match", "absent"),
+        "POST /v1/jobs" if asked.body["target"]["expression"] == "nope*" => {
+            refuse("no_match", "absent")
+        }
         "POST /v1/jobs" => {
             let all = asked.body["target"]["expression"] == "*";
-            answer(json!({"jid": jid, "targeted": if all { vec!["web-a", "web-b"] } else { vec!["web-a"] }}))
+            answer(
+                json!({"jid": jid, "targeted": if all { vec!["web-a", "web-b"] } else { vec!["web-a"] }}),
+            )
         }
         line if line.ends_with("/events") => {
             let mut events = returns(&command);
@@ -210,7 +252,10 @@ fn status() -> Reply {
         "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 0, "leader": "vm_master",
         "term": 2, "members": [member], "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1, "master_list": [1, 4],
     });
-    Reply::Json(200, json!({"revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "vm_master", "value": status}))
+    Reply::Json(
+        200,
+        json!({"revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "vm_master", "value": status}),
+    )
 }
 
 /// The jobs of Salt's list, newest first, as the API tells them.
@@ -253,14 +298,18 @@ fn micros(text: &str) -> i64 {
     at.to_zoned(jiff::tz::TimeZone::UTC).expect("a time").timestamp().as_microsecond()
 }
 
-/// Runs the built program under a name of Salt's: stdout, stderr and the exit code, as a transcript.
+/// Runs the built program under a name of Salt's: stdout, stderr and the exit code, as a
+/// transcript.
 async fn transcript(dir: &Path, server: &Path, words: &[String]) -> String {
     let program = dir.join(&words[0]);
     if !program.exists() {
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_saltern"), &program).expect("a link");
     }
     let mut command = tokio::process::Command::new(program);
-    command.env_clear().env("SALTERN_SERVER", format!("unix://{}", server.display())).args(&words[1..]);
+    command
+        .env_clear()
+        .env("SALTERN_SERVER", format!("unix://{}", server.display()))
+        .args(&words[1..]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let output = tokio::time::timeout(std::time::Duration::from_secs(120), command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("{words:?} did not end")).expect("it starts");
@@ -279,12 +328,16 @@ async fn every_transcript_is_met_or_replaced() {
         let expect = match replaced.remove(&command) {
             Some(None) => continue,
             Some(Some(ours)) => {
-                assert_ne!(ours, output, "{command} is met: take it out of differences-from-salt.md");
+                assert_ne!(
+                    ours, output,
+                    "{command} is met: take it out of differences-from-salt.md"
+                );
                 ours
             }
             None => output.clone(),
         };
-        let master = Master::start(dir.path(), &format!("m{number}"), script(command.clone(), output));
+        let master =
+            Master::start(dir.path(), &format!("m{number}"), script(command.clone(), output));
         let mut words = words(&command);
         if command.contains("-t 5") {
             // What is silent for ever is silent for a second.
@@ -293,8 +346,14 @@ async fn every_transcript_is_met_or_replaced() {
         let got = transcript(dir.path(), &master.path, &words).await;
         assert_eq!(got, expect, "$ {command}");
     }
-    assert!(DIFFERENCES.contains("ERROR: 1 of 2 minions did not return: web-b (not delivered yet)"));
-    assert!(replaced.is_empty(), "differences-from-salt.md replaces what is in no transcript: {:?}", replaced.keys());
+    assert!(
+        DIFFERENCES.contains("ERROR: 1 of 2 minions did not return: web-b (not delivered yet)")
+    );
+    assert!(
+        replaced.is_empty(),
+        "differences-from-salt.md replaces what is in no transcript: {:?}",
+        replaced.keys()
+    );
 }
 
 /// Decisions name the keys and ask; without a terminal they are refused.
@@ -316,16 +375,28 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
     let meant = "The following keys are going to be accepted:\nUnaccepted Keys:\nweb-a\n";
     let got = transcript(dir.path(), &master.path, &words("salt-key -y -a web*")).await;
     assert_eq!(got, format!("{meant}Key for minion web-a accepted.\n[rc=0]\n"));
-    let asked = master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect::<Vec<_>>();
+    let asked =
+        master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect::<Vec<_>>();
     let body = json!({"select": {"key": {"minion": "web-a", "fingerprint": "1".repeat(64)}}, "include_decided": false});
     assert_eq!(asked[1], ("POST /v1/keys/accept".to_owned(), body));
 
     let got = transcript(dir.path(), &master.path, &words("salt-key -a web*")).await;
-    assert!(got.starts_with(meant) && got.contains("stdin is not a terminal") && got.ends_with("[rc=64]\n"), "{got}");
+    assert!(
+        got.starts_with(meant)
+            && got.contains("stdin is not a terminal")
+            && got.ends_with("[rc=64]\n"),
+        "{got}"
+    );
     let got = transcript(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
-    assert_eq!(got, "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n");
+    assert_eq!(
+        got,
+        "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n"
+    );
     let got = transcript(dir.path(), &master.path, &words("salt-key -l pre --out=json")).await;
-    assert_eq!(got, "{\n    \"minions_pre\": [\n        \"web-a\",\n        \"db\"\n    ]\n}\n[rc=0]\n");
+    assert_eq!(
+        got,
+        "{\n    \"minions_pre\": [\n        \"web-a\",\n        \"db\"\n    ]\n}\n[rc=0]\n"
+    );
     let got = transcript(dir.path(), &master.path, &words("salt-key -f db")).await;
     assert_eq!(got, format!("Unaccepted Keys:\ndb:  {}\n[rc=0]\n", ["22"; 32].join(":")));
     assert_eq!(master.asked().iter().filter(|asked| asked.line.starts_with("POST")).count(), 1);
@@ -351,12 +422,16 @@ async fn what_salts_programs_refuse_is_named_with_what_to_do() {
         ("salt-run mine.get *", 64, "mine.get needs fun"),
         ("salt-key -f absent", 2, "The key glob 'absent' does not match any keys."),
     ] {
-        let words: Vec<String> =
-            line.replace("web* and", "web*\u{1}and").split(' ').map(|word| word.replace('\u{1}', " ")).collect();
+        let words: Vec<String> = line
+            .replace("web* and", "web*\u{1}and")
+            .split(' ')
+            .map(|word| word.replace('\u{1}', " "))
+            .collect();
         let got = transcript(dir.path(), &master.path, &words).await;
         assert!(got.ends_with(&format!("[rc={code}]\n")) && got.contains(part), "{line}:\n{got}");
     }
     let absent = dir.path().join("absent");
-    let got = transcript(dir.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()]).await;
+    let got =
+        transcript(dir.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()]).await;
     assert!(got.contains("no master is reachable") && got.ends_with("[rc=69]\n"), "{got}");
 }

@@ -1,4 +1,5 @@
-//! The returns of state runs as they are printed: against what stock Salt printed, and through `salt-call`.
+//! The returns of state runs as they are printed: against what stock Salt printed, and through
+//! `salt-call`.
 
 use clap::Parser;
 use saltern_cli::output::highstate::Highstate;
@@ -20,22 +21,33 @@ fn a_run_is_printed_as_salt_printed_it() {
     assert!(cases.len() >= 7);
     for file in cases {
         let case = std::fs::read_to_string(file.path()).expect("a case");
-        let section = |name: &str| case.split("\n@@ ").find_map(|section| section.strip_prefix(name)).expect(name);
-        let [ask, answer] =
-            ["ask\n", "answer\n"].map(|name| serde_json::from_str::<Value>(section(name)).expect("JSON"));
-        let flags = ask["options"].as_object().into_iter().flatten().map(|(name, value)| match value {
-            value if value == true => format!("--{}", name.replace('_', "-")),
-            value => format!("--{}={}", name.replace('_', "-"), value.to_string().trim_matches('"')),
-        });
-        let states = answer["states"].as_array().expect("states").iter().enumerate().rev().map(|(number, state)| {
-            let [function, id, name] = ["function", "id", "name"].map(|key| state[key].as_str().expect("text"));
-            let mut state = state.clone();
-            (state["__run_num__"], state["start_time"], state["duration"]) =
-                (json!(number), json!("12:00:00.000000"), json!(1.0));
-            (function.replace('.', &format!("_|-{id}_|-{name}_|-")), state)
-        });
-        let printed =
-            Flags::parse_from(["salt".into()].into_iter().chain(flags)).states.entry("local", &states.collect(), false);
+        let section = |name: &str| {
+            case.split("\n@@ ").find_map(|section| section.strip_prefix(name)).expect(name)
+        };
+        let [ask, answer] = ["ask\n", "answer\n"]
+            .map(|name| serde_json::from_str::<Value>(section(name)).expect("JSON"));
+        let flags =
+            ask["options"].as_object().into_iter().flatten().map(|(name, value)| match value {
+                value if value == true => format!("--{}", name.replace('_', "-")),
+                value => {
+                    format!("--{}={}", name.replace('_', "-"), value.to_string().trim_matches('"'))
+                }
+            });
+        let states = answer["states"].as_array().expect("states").iter().enumerate().rev().map(
+            |(number, state)| {
+                let [function, id, name] =
+                    ["function", "id", "name"].map(|key| state[key].as_str().expect("text"));
+                let mut state = state.clone();
+                (state["__run_num__"], state["start_time"], state["duration"]) =
+                    (json!(number), json!("12:00:00.000000"), json!(1.0));
+                (function.replace('.', &format!("_|-{id}_|-{name}_|-")), state)
+            },
+        );
+        let printed = Flags::parse_from(["salt".into()].into_iter().chain(flags)).states.entry(
+            "local",
+            &states.collect(),
+            false,
+        );
         assert_eq!(plain(&printed.expect("a run")), section("text\n"), "{:?}", file.path());
     }
 }
@@ -51,19 +63,31 @@ fn a_minion_does_not_steer_the_terminal_by_its_states() {
 fn salt_call_applies_a_local_tree() {
     let dir = tempfile::tempdir().expect("a directory");
     let sls = "{{ pillar.who }}: test.fail_without_changes";
-    for (name, text) in
-        [("top.sls", "base: {'*': [data]}"), ("data.sls", "who: me"), ("a.sls", sls), ("minion.yaml", "id: web")]
-    {
+    for (name, text) in [
+        ("top.sls", "base: {'*': [data]}"),
+        ("data.sls", "who: me"),
+        ("a.sls", sls),
+        ("minion.yaml", "id: web"),
+    ] {
         std::fs::write(dir.path().join(name), text).expect("written");
     }
     for (line, code, expect) in [
         ("state.apply a", 1, "local:\n----------\n          ID: me\n"),
-        ("state.apply a --state-output=terse --retcode-passthrough", 2, "local:\n  Name: me - Function: test.fail_"),
-        ("state.apply a --out=nested", 1, "local:\n    ----------\n    test_|-me_|-me_|-fail_without_changes:\n"),
+        (
+            "state.apply a --state-output=terse --retcode-passthrough",
+            2,
+            "local:\n  Name: me - Function: test.fail_",
+        ),
+        (
+            "state.apply a --out=nested",
+            1,
+            "local:\n    ----------\n    test_|-me_|-me_|-fail_without_changes:\n",
+        ),
         (
             "state.apply b",
             1,
-            "local:\n    Data failed to compile:\n----------\n    No matching sls found for 'b' in env 'base'\n",
+            "local:\n    Data failed to compile:\n\
+             ----------\n    No matching sls found for 'b' in env 'base'\n",
         ),
     ] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_saltern"));

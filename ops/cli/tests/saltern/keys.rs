@@ -17,14 +17,17 @@ async fn a_key_list_is_salts_to_the_letter() {
         answer(json!([key("web-a", "accepted"), key("web-b", "accepted"), key("new", "pending")]))
     });
     let server = master.server();
-    let expect = "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nnew\nRejected Keys:\n";
+    let expect =
+        "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nnew\nRejected Keys:\n";
     saltern(&[&server, "key", "list"]).await.is(0, expect);
     saltern(&[&server, "key", "list", "--state", "pending"]).await.is(0, "Unaccepted Keys:\nnew\n");
 
     let colored = saltern(&[&server, "key", "list", "--color", "always"]).await;
     assert!(colored.out.contains("\u{1b}[32mAccepted Keys:\u{1b}[0m\n"), "{:?}", colored.out);
     // An explicit wish wins over NO_COLOR; without one, NO_COLOR wins over everything.
-    let plain = saltern_with(&[("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")], &[&server, "key", "list"]).await;
+    let plain =
+        saltern_with(&[("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")], &[&server, "key", "list"])
+            .await;
     plain.is(0, expect);
 
     let json = saltern(&[&server, "key", "list", "-o", "json"]).await;
@@ -32,8 +35,12 @@ async fn a_key_list_is_salts_to_the_letter() {
     assert_eq!(read[2]["minion"], "new");
     assert!(json.out.starts_with("[\n    {\n        \"minion\""), "{}", json.out);
     let lines = saltern(&[&server, "key", "list", "--out=ndjson"]).await;
-    let minions: Vec<Value> = lines.out.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-    assert_eq!(minions.iter().map(|key| &key["minion"]).collect::<Vec<_>>(), ["web-a", "web-b", "new"]);
+    let minions: Vec<Value> =
+        lines.out.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    assert_eq!(
+        minions.iter().map(|key| &key["minion"]).collect::<Vec<_>>(),
+        ["web-a", "web-b", "new"]
+    );
     let yaml = saltern(&[&server, "key", "list", "-o", "yaml"]).await;
     assert!(yaml.out.starts_with("- minion: web-a\n"), "{}", yaml.out);
     let table = saltern(&[&server, "key", "list", "-o", "table"]).await;
@@ -43,7 +50,8 @@ async fn a_key_list_is_salts_to_the_letter() {
     let shown = saltern(&[&server, "key", "show", "--fingerprint", "abab"]).await;
     assert!(
         shown.out.contains(&format!(
-            "web-a:\n    ----------\n    state:\n        accepted\n    fingerprint:\n        {}\n    submitted:\n        2026-11-23T00:06:30.290128Z\n",
+            "web-a:\n    ----------\n    state:\n        accepted\n    fingerprint:\n        \
+                 {}\n    submitted:\n        2026-11-23T00:06:30.290128Z\n",
             "ab".repeat(32)
         )),
         "{}",
@@ -60,26 +68,35 @@ async fn decisions_say_what_they_changed() {
     });
     let server = master.server();
     saltern(&[&server, "key", "accept", "web-*"]).await.is(0, "Key for minion web-a accepted.\n");
-    saltern(&[&server, "key", "accept", "nope*"]).await.is(2, "").says("does not match any unaccepted keys");
+    saltern(&[&server, "key", "accept", "nope*"])
+        .await
+        .is(2, "")
+        .says("does not match any unaccepted keys");
     saltern(&[&server, "key", "reject", "--fingerprint", "AB:AB:AB:AB", "--include-decided"])
         .await
         .is(0, "Key for minion web-a rejected.\n");
     saltern(&[&server, "key", "accept", "--all"]).await.is(0, "Key for minion web-a accepted.\n");
     // Copied machines share a key: the id says which of them.
     let copied = ["key", "accept", "web-a", "--fingerprint", "ABABABAB"];
-    saltern(&[&[server.as_str()], &copied[..]].concat()).await.is(0, "Key for minion web-a accepted.\n");
+    saltern(&[&[server.as_str()], &copied[..]].concat())
+        .await
+        .is(0, "Key for minion web-a accepted.\n");
     saltern(&[&server, "key", "accept", "web-*", "--fingerprint", "abababab"])
         .await
         .is(64, "")
         .says("with --fingerprint, give the id of one minion");
-    let asked: Vec<(String, Value)> = master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect();
+    let asked: Vec<(String, Value)> =
+        master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect();
     let line = |verb: &str| format!("POST /v1/keys/{verb}");
     assert_eq!(
         asked,
         [
             (line("accept"), json!({"select": {"glob": "web-*"}, "include_decided": false})),
             (line("accept"), json!({"select": {"glob": "nope*"}, "include_decided": false})),
-            (line("reject"), json!({"select": {"fingerprint": "abababab"}, "include_decided": true})),
+            (
+                line("reject"),
+                json!({"select": {"fingerprint": "abababab"}, "include_decided": true})
+            ),
             (line("accept"), json!({"select": "all", "include_decided": false})),
             (
                 line("accept"),
@@ -92,32 +109,49 @@ async fn decisions_say_what_they_changed() {
 #[tokio::test]
 async fn every_key_is_not_thrown_away_without_a_word() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |_| answer(json!({"changed": [key("web-a", "accepted")]})));
+    let master =
+        Master::start(dir.path(), "m1", |_| answer(json!({"changed": [key("web-a", "accepted")]})));
     let server = master.server();
     for words in [["delete", "--all"], ["reject", "--all"], ["delete", "*"]] {
-        saltern(&[&server, "key", words[0], words[1]]).await.is(64, "").says("stdin is not a terminal").says("--yes");
+        saltern(&[&server, "key", words[0], words[1]])
+            .await
+            .is(64, "")
+            .says("stdin is not a terminal")
+            .says("--yes");
     }
     assert!(master.asked().is_empty(), "a master was asked: {:?}", master.asked());
-    saltern(&[&server, "key", "delete", "--all", "--yes"]).await.is(0, "Key for minion web-a deleted.\n");
+    saltern(&[&server, "key", "delete", "--all", "--yes"])
+        .await
+        .is(0, "Key for minion web-a deleted.\n");
 }
 
 #[tokio::test]
 async fn refusals_have_their_exit_codes_and_stale_answers_say_so() {
     let dir = tempfile::tempdir().expect("a directory");
-    for (code, exit) in [("no_quorum", 75), ("denied", 77), ("not_found", 2), ("invalid", 64), ("conflict", 1)] {
-        let master = Master::start(dir.path(), code, move |_| refuse(code, "the reason and the remedy"));
+    for (code, exit) in
+        [("no_quorum", 75), ("denied", 77), ("not_found", 2), ("invalid", 64), ("conflict", 1)]
+    {
+        let master =
+            Master::start(dir.path(), code, move |_| refuse(code, "the reason and the remedy"));
         saltern(&[&master.server(), "key", "accept", "web-a"])
             .await
             .is(exit, "")
             .says("ERROR: the reason and the remedy");
     }
     let denied = Master::start(dir.path(), "denier", |_| refuse("denied", "uid 1000 may not ask"));
-    saltern(&[&denied.server(), "key", "list"]).await.is(77, "").says("uid 1000 may not ask\nOn the unix socket, ");
+    saltern(&[&denied.server(), "key", "list"])
+        .await
+        .is(77, "")
+        .says("uid 1000 may not ask\nOn the unix socket, ");
     let odd = Master::start(dir.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
-    saltern(&[&odd.server(), "key", "list"]).await.is(70, "").says("does not answer as a saltern-master does");
+    saltern(&[&odd.server(), "key", "list"])
+        .await
+        .is(70, "")
+        .says("does not answer as a saltern-master does");
 
     let stale = Master::start(dir.path(), "stale", |_| {
-        let body = json!({"revision": 7, "as_of": 5, "stale_ms": 42_500, "master": "m3", "value": []});
+        let body =
+            json!({"revision": 7, "as_of": 5, "stale_ms": 42_500, "master": "m3", "value": []});
         crate::master::Reply::Json(200, body)
     });
     let expect = "Accepted Keys:\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
@@ -137,10 +171,20 @@ async fn settings_and_the_mine_go_through_as_they_are() {
         _ => answer(json!({"job_ttl_ms": 120_000})),
     });
     let server = master.server();
-    saltern(&[&server, "config", "set", "job_ttl_ms", "120000"]).await.is(0, "job_ttl_ms:\n    120000\n");
+    saltern(&[&server, "config", "set", "job_ttl_ms", "120000"])
+        .await
+        .is(0, "job_ttl_ms:\n    120000\n");
     saltern(&[&server, "config", "get", "jobttl"]).await.is(64, "").says("job_ttl_ms");
-    saltern(&[&server, "mine", "get", "-C", "web* and G@os:é", "ips"]).await.is(0, "web-a:\n    - 10.0.0.1\n");
+    saltern(&[&server, "mine", "get", "-C", "web* and G@os:é", "ips"])
+        .await
+        .is(0, "web-a:\n    - 10.0.0.1\n");
     let asked = master.asked();
-    assert_eq!((asked[0].line.as_str(), &asked[0].body), ("PUT /v1/config/job_ttl_ms", &json!(120_000)));
-    assert_eq!(asked[2].line, "GET /v1/mine?kind=compound&target=web%2A%20and%20G%40os%3A%C3%A9&function=ips");
+    assert_eq!(
+        (asked[0].line.as_str(), &asked[0].body),
+        ("PUT /v1/config/job_ttl_ms", &json!(120_000))
+    );
+    assert_eq!(
+        asked[2].line,
+        "GET /v1/mine?kind=compound&target=web%2A%20and%20G%40os%3A%C3%A9&function=ips"
+    );
 }

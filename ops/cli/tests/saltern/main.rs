@@ -1,6 +1,7 @@
-//! The program `saltern` as it is built, in front of masters that are played: what it prints, to which stream, how it ends,
-//! and what it does when a master is gone, frozen, or breaks off in the middle. `operator` holds tests in front of real ones;
-//! `units` and `dashboards` check what stands around the programs.
+//! The program `saltern` as it is built, in front of masters that are played: what it prints, to
+//! which stream, how it ends, and what it does when a master is gone, frozen, or breaks off in the
+//! middle. `operator` holds tests in front of real ones; `units` and `dashboards` check what stands
+//! around the programs.
 
 mod dashboards;
 mod ending;

@@ -1,4 +1,5 @@
-//! A played master: an HTTP server on a unix socket (or any stream) that answers by a script and remembers what it was asked.
+//! A played master: an HTTP server on a unix socket (or any stream) that answers by a script and
+//! remembers what it was asked.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -61,7 +62,11 @@ pub struct Master {
 
 impl Master {
     /// Listens at `directory/name`.
-    pub fn start(dir: &Path, name: &str, script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> Self {
+    pub fn start(
+        dir: &Path,
+        name: &str,
+        script: impl Fn(&Asked) -> Reply + Send + Sync + 'static,
+    ) -> Self {
         let path = dir.join(name);
         let listener = tokio::net::UnixListener::bind(&path).expect("the socket is free");
         let play = Play::new(script);
@@ -104,33 +109,49 @@ impl Play {
     pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(self, stream: S) {
         let service = service_fn(move |request| self.clone().answer(request));
         // A client that goes away is none of the master's business.
-        let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+        let _ = hyper::server::conn::http1::Builder::new()
+            .serve_connection(TokioIo::new(stream), service)
+            .await;
     }
 
-    async fn answer(self, request: Request<Incoming>) -> Result<Response<UnsyncBoxBody<Bytes, io::Error>>, io::Error> {
-        let header = |name: &str| request.headers().get(name).map(|value| value.to_str().expect("text").to_owned());
+    async fn answer(
+        self,
+        request: Request<Incoming>,
+    ) -> Result<Response<UnsyncBoxBody<Bytes, io::Error>>, io::Error> {
+        let header = |name: &str| {
+            request.headers().get(name).map(|value| value.to_str().expect("text").to_owned())
+        };
         let line = format!("{} {}", request.method(), request.uri());
         let named = header("saltern-request");
         let bearer = header("authorization");
         let body = request.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
-        let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).expect("JSON") };
+        let body = if body.is_empty() {
+            Value::Null
+        } else {
+            serde_json::from_slice(&body).expect("JSON")
+        };
         let asked = Asked { line, request: named, bearer, body };
         self.asked.lock().push(asked.clone());
         match (self.script)(&asked) {
             Reply::Json(status, value) => {
-                let body = Full::new(Bytes::from(value.to_string())).map_err(|never| match never {}).boxed_unsync();
+                let body = Full::new(Bytes::from(value.to_string()))
+                    .map_err(|never| match never {})
+                    .boxed_unsync();
                 Ok(Response::builder().status(status).body(body).expect("a response"))
             }
             Reply::Events(events, then) => {
-                let text = |event: Value| Ok(Frame::data(Bytes::from(format!("data: {event}\n\n"))));
-                let events = futures::stream::iter(events.into_iter().map(text).collect::<Vec<_>>());
+                let text =
+                    |event: Value| Ok(Frame::data(Bytes::from(format!("data: {event}\n\n"))));
+                let events =
+                    futures::stream::iter(events.into_iter().map(text).collect::<Vec<_>>());
                 let rest = match then {
                     Then::Break => futures::stream::iter([Err(io::Error::other("dies"))]).boxed(),
                     Then::Silence => futures::stream::pending().boxed(),
                     Then::End => futures::stream::empty().boxed(),
                 };
                 // A pause lets the events reach the client before the connection breaks.
-                let pause = futures::stream::once(tokio::time::sleep(std::time::Duration::from_millis(50)));
+                let pause =
+                    futures::stream::once(tokio::time::sleep(std::time::Duration::from_millis(50)));
                 let pause = pause.filter_map(|()| async { None });
                 Ok(Response::new(StreamBody::new(events.chain(pause).chain(rest)).boxed_unsync()))
             }
@@ -142,7 +163,10 @@ impl Play {
 
 /// A value as the API answers it.
 pub fn answer(value: Value) -> Reply {
-    Reply::Json(200, json!({"revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "m1", "value": value}))
+    Reply::Json(
+        200,
+        json!({"revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "m1", "value": value}),
+    )
 }
 
 /// A refusal with its status.

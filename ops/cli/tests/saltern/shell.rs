@@ -1,4 +1,5 @@
-//! Runs the built program as a shell would, with no terminal at its stdin and nothing of this machine in its environment.
+//! Runs the built program as a shell would, with no terminal at its stdin and nothing of this
+//! machine in its environment.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -51,8 +52,14 @@ pub async fn saltern(arguments: &[&str]) -> Ended {
 async fn usage_errors_end_with_64_and_help_with_0() {
     saltern(&["key", "accept"]).await.is(64, "").says("--all");
     saltern(&["nonsense"]).await.is(64, "").says("nonsense");
-    saltern(&["run", "-C", "web* and", "test.ping"]).await.is(64, "").says("ends after \"and\" at position 6");
-    saltern(&["cluster", "status", "--server=https://m1"]).await.is(64, "").says("--ca-fingerprint");
+    saltern(&["run", "-C", "web* and", "test.ping"])
+        .await
+        .is(64, "")
+        .says("ends after \"and\" at position 6");
+    saltern(&["cluster", "status", "--server=https://m1"])
+        .await
+        .is(64, "")
+        .says("--ca-fingerprint");
     let help = saltern(&["run", "--help"]).await;
     assert_eq!((help.code, help.err.as_str()), (0, ""));
     assert!(help.out.contains("saltern run '*' test.ping"), "{}", help.out);
@@ -64,8 +71,18 @@ async fn usage_errors_end_with_64_and_help_with_0() {
 
 #[tokio::test]
 async fn a_master_that_is_not_there_is_named_with_the_remedy() {
-    let ended = saltern(&["cluster", "status", "--server=unix:///nonexistent/a", "--server=/nonexistent/b"]).await;
-    ended.is(69, "").says("no master is reachable").says("unix:///nonexistent/a: ").says("unix:///nonexistent/b: ");
+    let ended = saltern(&[
+        "cluster",
+        "status",
+        "--server=unix:///nonexistent/a",
+        "--server=/nonexistent/b",
+    ])
+    .await;
+    ended
+        .is(69, "")
+        .says("no master is reachable")
+        .says("unix:///nonexistent/a: ")
+        .says("unix:///nonexistent/b: ");
     ended.says("SALTERN_SERVER");
     saltern_with(&[("SALTERN_SERVER", "/nonexistent/a,/nonexistent/b")], &["key", "list"])
         .await

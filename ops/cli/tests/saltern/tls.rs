@@ -1,4 +1,5 @@
-//! HTTPS: the cluster's CA is trusted by its fingerprint or file, no other CA is, and the token is sent to no server.
+//! HTTPS: the cluster's CA is trusted by its fingerprint or file, no other CA is, and the token is
+//! sent to no server.
 
 use crate::master::{Play, answer};
 use crate::shell::{saltern, saltern_with};
@@ -36,7 +37,10 @@ struct Https {
 
 async fn https(ca: &Ca, name: &str) -> Https {
     let key = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
-    let leaf = CertificateParams::new(vec![name.to_owned()]).expect("a name").signed_by(&key, &ca.0).expect("signed");
+    let leaf = CertificateParams::new(vec![name.to_owned()])
+        .expect("a name")
+        .signed_by(&key, &ca.0)
+        .expect("signed");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let private = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let config = rustls::ServerConfig::builder_with_provider(provider)
@@ -73,9 +77,13 @@ async fn the_pinned_ca_is_believed_under_any_name_and_gets_a_proof_instead_of_th
     std::fs::write(&file, "s3cret\n").expect("written");
     let token = format!("--token-file={}", file.display());
     saltern(&[&master.url, &pin, &token, "key", "list"]).await.is(0, EMPTY);
-    saltern_with(&[("SALTERN_TOKEN", "s3cret")], &[&master.url, &pin, "key", "list"]).await.is(0, EMPTY);
-    let bearers: Vec<_> = master.play.asked.lock().iter().map(|asked| asked.bearer.clone()).collect();
-    let proofs: Vec<_> = bearers.iter().flatten().filter_map(|header| TokenProof::parse(header)).collect();
+    saltern_with(&[("SALTERN_TOKEN", "s3cret")], &[&master.url, &pin, "key", "list"])
+        .await
+        .is(0, EMPTY);
+    let bearers: Vec<_> =
+        master.play.asked.lock().iter().map(|asked| asked.bearer.clone()).collect();
+    let proofs: Vec<_> =
+        bearers.iter().flatten().filter_map(|header| TokenProof::parse(header)).collect();
     assert!(proofs.len() == 2 && proofs[0] != proofs[1], "one for each connection: {bearers:?}");
 }
 
@@ -103,5 +111,8 @@ async fn a_ca_file_is_believed_for_the_names_in_the_certificate() {
     saltern(&[&right.url, &trust, "key", "list"]).await.is(0, EMPTY);
     let wrong = https(&ca, "elsewhere.example.org").await;
     saltern(&[&wrong.url, &trust, "key", "list"]).await.is(69, "").says("not valid for name");
-    saltern(&[&right.url, "--ca-file=/nonexistent", "key", "list"]).await.is(64, "").says("/nonexistent");
+    saltern(&[&right.url, "--ca-file=/nonexistent", "key", "list"])
+        .await
+        .is(64, "")
+        .says("/nonexistent");
 }

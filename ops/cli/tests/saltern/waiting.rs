@@ -48,8 +48,11 @@ pub fn script(
 async fn run(events: Vec<Value>, arguments: &[&str]) -> Ended {
     let dir = tempfile::tempdir().expect("a directory");
     let stream = move || Reply::Events(events.clone(), Then::End);
-    let master =
-        Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")));
+    let master = Master::start(
+        dir.path(),
+        "m1",
+        script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")),
+    );
     let server = master.server();
     saltern(&[&[server.as_str(), "run"], arguments].concat()).await
 }
@@ -61,7 +64,9 @@ fn both() -> Vec<Value> {
 #[tokio::test]
 async fn returns_are_printed_in_the_order_of_their_arrival() {
     run(both(), &["*", "test.ping"]).await.is(0, "web-b:\n    True\nweb-a:\n    True\n");
-    run(both(), &["*", "test.ping", "--static"]).await.is(0, "web-a:\n    True\nweb-b:\n    True\n");
+    run(both(), &["*", "test.ping", "--static"])
+        .await
+        .is(0, "web-a:\n    True\nweb-b:\n    True\n");
     let failed = vec![returned("web-b", json!(""), 3), returned("web-a", json!(""), 3), done()];
     let ended = run(failed, &["*", "cmd.run", "exit 3"]).await;
     ended.is(1, "web-b:\nweb-a:\n").says("ERROR: Minions returned with non-zero exit code\n");
@@ -70,7 +75,10 @@ async fn returns_are_printed_in_the_order_of_their_arrival() {
         vec![returned("web-b", unknown.clone(), 254), returned("web-a", unknown, 254), done()],
         &["*", "no.such_fn"],
     );
-    ended.await.is(1, "web-b:\n    'no.such_fn' is not available.\nweb-a:\n    'no.such_fn' is not available.\n");
+    ended.await.is(
+        1,
+        "web-b:\n    'no.such_fn' is not available.\nweb-a:\n    'no.such_fn' is not available.\n",
+    );
 }
 
 #[tokio::test]
@@ -79,12 +87,24 @@ async fn words_about_the_job_stay_out_of_the_data() {
     let ended = run(both(), &["-v", "*", "test.ping"]).await;
     ended.is(0, "web-b:\n    True\nweb-a:\n    True\n");
     assert_eq!(ended.err, format!("Executing job with jid {JID}\n{rule}\n\n"));
-    run(both(), &["--show-jid", "*", "test.ping", "-o", "ndjson"]).await.says(&format!("jid: {JID}\n"));
-    run(both(), &["--async", "*", "test.ping"]).await.is(0, &format!("Executed command with job ID: {JID}\n"));
+    run(both(), &["--show-jid", "*", "test.ping", "-o", "ndjson"])
+        .await
+        .says(&format!("jid: {JID}\n"));
+    run(both(), &["--async", "*", "test.ping"])
+        .await
+        .is(0, &format!("Executed command with job ID: {JID}\n"));
     let summary = run(both(), &["--summary", "*", "test.ping"]).await;
     let expect = format!(
-        "web-b:\n    True\nweb-a:\n    True\n\n\n{rule}\nSummary\n{rule}\n# of minions targeted: 2\n# of minions returned: 2\n\
-         # of minions that did not return: 0\n# of minions with errors: 0\n{rule}\n"
+        "web-b:\n    True\n\
+         web-a:\n    True\n\n\n\
+         {rule}\n\
+         Summary\n\
+         {rule}\n\
+         # of minions targeted: 2\n\
+         # of minions returned: 2\n\
+         # of minions that did not return: 0\n\
+         # of minions with errors: 0\n\
+         {rule}\n"
     );
     summary.is(0, &expect);
 }
@@ -103,17 +123,23 @@ async fn json_is_one_document_and_ndjson_one_line_a_minion() {
     let first = r#"{"minion":"web-b","return":true,"retcode":0,"success":true,"master":"m1"}"#;
     assert_eq!(lines.out.lines().next(), Some(first));
     let table = run(both(), &["*", "test.ping", "-o", "table"]).await;
-    table.is(0, "MINION  RESULT  RETCODE  RETURN\nweb-a   ok      0        true\nweb-b   ok      0        true\n");
+    table.is(
+        0,
+        "MINION  RESULT  RETCODE  RETURN\n\
+         web-a   ok      0        true\n\
+         web-b   ok      0        true\n",
+    );
 }
 
 #[tokio::test]
 async fn nothing_matched_is_2_and_says_that_nothing_was_sent() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |_| refuse("no_match", "no accepted minion matches nope*"));
-    saltern(&[&master.server(), "run", "nope*", "test.ping"])
-        .await
-        .is(2, "")
-        .says("No minions matched the target. No command was sent, no jid was assigned.\nERROR: No return received\n");
+    let master =
+        Master::start(dir.path(), "m1", |_| refuse("no_match", "no accepted minion matches nope*"));
+    saltern(&[&master.server(), "run", "nope*", "test.ping"]).await.is(2, "").says(
+        "No minions matched the target. No command was sent, no jid was assigned.\n\
+         ERROR: No return received\n",
+    );
 }
 
 #[tokio::test]
@@ -121,20 +147,25 @@ async fn who_does_not_return_is_named_with_the_reason() {
     let dir = tempfile::tempdir().expect("a directory");
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
     let record = || {
-        let missing = json!([{"minion": "web-b", "state": "waiting", "reason": "disconnected since 00:06"}]);
+        let missing =
+            json!([{"minion": "web-b", "state": "waiting", "reason": "disconnected since 00:06"}]);
         let view = json!({"return": true, "retcode": 0, "success": true, "state": "returned", "master": "m1", "duration_ms": 3});
         job(json!({"web-a": view}), missing)
     };
     let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, record));
     let server = master.server();
     let ended = saltern(&[&server, "run", "-t", "1", "*", "test.ping"]).await;
-    ended.is(3, "web-a:\n    True\nweb-b:\n    Minion did not return. [disconnected since 00:06]\n");
+    ended
+        .is(3, "web-a:\n    True\nweb-b:\n    Minion did not return. [disconnected since 00:06]\n");
     ended.says("run the following command:\n\nsaltern job show 20261123000638296430\n");
     ended.says("ERROR: 1 of 2 minions did not return");
 
     let json = saltern(&[&server, "run", "-t", "1", "*", "test.ping", "-o", "json"]).await;
     let document: Value = serde_json::from_str(&json.out).expect("one document");
-    assert_eq!(document["missing"], json!([{"minion": "web-b", "reason": "disconnected since 00:06"}]));
+    assert_eq!(
+        document["missing"],
+        json!([{"minion": "web-b", "reason": "disconnected since 00:06"}])
+    );
     assert_eq!(json.code, 3);
 }
 
@@ -149,13 +180,16 @@ async fn a_return_that_the_stream_did_not_tell_is_found_in_the_record() {
         job(json!({"web-b": view}), json!([]))
     };
     let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, record));
-    saltern(&[&master.server(), "run", "*", "test.ping"]).await.is(0, "web-a:\n    True\nweb-b:\n    late\n");
+    saltern(&[&master.server(), "run", "*", "test.ping"])
+        .await
+        .is(0, "web-a:\n    True\nweb-b:\n    late\n");
 }
 
 #[tokio::test]
 async fn an_expired_minion_is_final() {
     let expired = json!({"event": "missing", "minion": "web-b", "state": "expired", "reason": "expired after 60 s"});
-    let ended = run(vec![returned("web-a", json!(true), 0), expired, done()], &["*", "test.ping"]).await;
+    let ended =
+        run(vec![returned("web-a", json!(true), 0), expired, done()], &["*", "test.ping"]).await;
     ended.is(3, "web-a:\n    True\nweb-b:\n    Minion did not return. [expired after 60 s]\n");
     assert!(!ended.err.contains("job show"), "nothing more will come: {}", ended.err);
 }

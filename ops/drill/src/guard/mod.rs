@@ -17,7 +17,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
     /// Too many errors.
-    #[error("{percent} % of the canary operations failed over {seconds} s, more than {most} %, with no fault in force")]
+    #[error(
+        "{percent} % of the canary operations failed over {seconds} s, more than {most} %, \
+         with no fault in force"
+    )]
     Errors {
         /// How many, in hundredths.
         percent: u64,
@@ -27,7 +30,10 @@ pub enum Reason {
         most: u64,
     },
     /// No writes.
-    #[error("no write was acknowledged for {gap_ms} ms, more than twice the objective of {objective_ms} ms")]
+    #[error(
+        "no write was acknowledged for {gap_ms} ms, more than twice the objective of \
+         {objective_ms} ms"
+    )]
     WriteGap {
         /// For how long.
         gap_ms: u64,
@@ -121,7 +127,8 @@ pub struct Guard {
 /// Hashes that are kept to compare: more than a minute of them.
 const HASHES_MAX: usize = 4096;
 
-/// How long a majority must have been missing, in milliseconds: one late answer on a busy machine is no outage.
+/// How long a majority must have been missing, in milliseconds: one late answer on a busy machine
+/// is no outage.
 const SHORT_MS: u64 = 3_000;
 
 /// A sight that is older than this says nothing any more, in milliseconds.
@@ -173,14 +180,20 @@ impl Guard {
             }
             Note::Read { ended_ms, end, .. } => self.ends.push_back((*ended_ms, end.is_done())),
             Note::Status { at_ms, by, members, .. } => {
-                if let Some(name) = members.iter().find(|(_, seen)| seen.quarantined).map(|(name, _)| name.clone()) {
+                if let Some(name) =
+                    members.iter().find(|(_, seen)| seen.quarantined).map(|(name, _)| name.clone())
+                {
                     self.stop(Reason::Quarantine(name));
                 }
                 self.members.insert(by.clone(), (*at_ms, members.clone()));
             }
             Note::Hash { master, entry, hash, .. } => match self.hashes.get(entry) {
                 Some((other, known)) if known != hash => {
-                    self.stop(Reason::Hashes { one: other.clone(), other: master.clone(), entry: *entry });
+                    self.stop(Reason::Hashes {
+                        one: other.clone(),
+                        other: master.clone(),
+                        entry: *entry,
+                    });
                 }
                 Some(_) => {}
                 None => {
@@ -210,7 +223,8 @@ impl Guard {
         }
     }
 
-    /// Looks at what time alone decides. `gone` are the masters that the drill itself has taken away at the moment.
+    /// Looks at what time alone decides. `gone` are the masters that the drill itself has taken
+    /// away at the moment.
     pub fn handle_time(&mut self, now_ms: u64, gone: &BTreeSet<String>) {
         if !matches!(self.phase, Some(Phase::Injection | Phase::Undo | Phase::Recovery)) {
             return;
@@ -256,8 +270,9 @@ impl Guard {
     /// Of what the others see, the best counts: a master that is cut off sees no peer.
     fn look_at_voters(&mut self, now_ms: u64, gone: &BTreeSet<String>) {
         let fresh = self.members.values().filter(|(at, _)| at.saturating_add(SIGHT_MS) >= now_ms);
-        let best =
-            fresh.max_by_key(|(_, members)| members.values().filter(|seen| seen.votes && seen.reachable).count());
+        let best = fresh.max_by_key(|(_, members)| {
+            members.values().filter(|seen| seen.votes && seen.reachable).count()
+        });
         let Some((_, members)) = best else { return };
         let voters: Vec<_> = members.iter().filter(|(_, seen)| seen.votes).collect();
         let missing: Vec<String> = voters

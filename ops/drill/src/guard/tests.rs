@@ -18,12 +18,24 @@ fn guard(below_quorum: bool) -> Guard {
 
 fn write(at: u64, well: bool) -> Note {
     let end = if well { End::Done } else { End::Refused("no quorum".into()) };
-    Note::Write { master: "m1".into(), began_ms: at, ended_ms: at, value: at, end, entry: well.then_some(at) }
+    Note::Write {
+        master: "m1".into(),
+        began_ms: at,
+        ended_ms: at,
+        value: at,
+        end,
+        entry: well.then_some(at),
+    }
 }
 
 fn status(at_ms: u64, by: &str, reachable: &[&str]) -> Note {
     let seen = |name: &&str| {
-        let seen = MemberSeen { reachable: reachable.contains(name), votes: true, lag: None, quarantined: false };
+        let seen = MemberSeen {
+            reachable: reachable.contains(name),
+            votes: true,
+            lag: None,
+            quarantined: false,
+        };
         ((*name).to_owned(), seen)
     };
     let members = ["m1", "m2", "m3"].iter().map(seen).collect();
@@ -54,7 +66,11 @@ fn errors_count_in_recovery_when_they_go_on() {
         guard.handle_note(&write(at, at % 200 == 0));
         guard.handle_time(at, &gone(&["m1"]));
     }
-    assert_eq!(guard.reason(), None, "half of the operations fail while a fault is there: that is the point");
+    assert_eq!(
+        guard.reason(),
+        None,
+        "half of the operations fail while a fault is there: that is the point"
+    );
     guard.handle_note(&Note::Phase { at_ms: 20_000, phase: Phase::Recovery });
     for at in (20_000..29_900).step_by(100) {
         guard.handle_note(&write(at, at % 200 == 0));
@@ -65,7 +81,11 @@ fn errors_count_in_recovery_when_they_go_on() {
         guard.handle_note(&write(at, at % 200 == 0));
         guard.handle_time(at, &gone(&[]));
     }
-    assert!(matches!(guard.reason(), Some(Reason::Errors { seconds: 10, most: 5, .. })), "{:?}", guard.reason());
+    assert!(
+        matches!(guard.reason(), Some(Reason::Errors { seconds: 10, most: 5, .. })),
+        "{:?}",
+        guard.reason()
+    );
 }
 
 #[test]
@@ -101,7 +121,8 @@ fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
     assert_eq!(guard.reason(), None, "one late answer is no outage");
     guard.handle_note(&status(4_200, "m2", &["m2"]));
     guard.handle_time(4_200, &gone(&["m1"]));
-    let Some(Reason::Quorum { healthy: 1, voters: 3, majority: 2, missing }) = guard.reason() else {
+    let Some(Reason::Quorum { healthy: 1, voters: 3, majority: 2, missing }) = guard.reason()
+    else {
         panic!("{:?}", guard.reason())
     };
     assert_eq!(missing, &["m1", "m3"]);
@@ -116,19 +137,36 @@ fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
 
 #[test]
 fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
-    let hash =
-        |master: &str, entry, hash: &str| Note::Hash { at_ms: 1, master: master.into(), entry, hash: hash.into() };
+    let hash = |master: &str, entry, hash: &str| Note::Hash {
+        at_ms: 1,
+        master: master.into(),
+        entry,
+        hash: hash.into(),
+    };
     let mut guard = guard(true);
     guard.handle_note(&hash("m1", 7, "aa"));
     guard.handle_note(&hash("m2", 8, "bb"));
     guard.handle_note(&hash("m2", 7, "aa"));
     assert_eq!(guard.reason(), None);
     guard.handle_note(&hash("m3", 7, "ac"));
-    assert_eq!(guard.reason(), Some(&Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 }));
+    assert_eq!(
+        guard.reason(),
+        Some(&Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 })
+    );
     let mut guard = self::guard(true);
     let Note::Status { mut members, .. } = status(1, "m1", &["m1"]) else { panic!() };
-    members.insert("m9".into(), MemberSeen { reachable: false, votes: true, lag: None, quarantined: true });
-    guard.handle_note(&Note::Status { at_ms: 1, by: "m1".into(), leader: None, term: 1, quorum: true, members });
+    members.insert(
+        "m9".into(),
+        MemberSeen { reachable: false, votes: true, lag: None, quarantined: true },
+    );
+    guard.handle_note(&Note::Status {
+        at_ms: 1,
+        by: "m1".into(),
+        leader: None,
+        term: 1,
+        quorum: true,
+        members,
+    });
     assert_eq!(guard.reason(), Some(&Reason::Quarantine("m9".into())));
 }
 
@@ -140,12 +178,20 @@ fn a_disk_ends_it_unless_the_scenario_took_it() {
     guard.handle_note(&room("m1", 100));
     assert_eq!(guard.reason(), None);
     guard.handle_note(&room("m1", 99));
-    assert_eq!(guard.reason(), Some(&Reason::Room { master: "m1".into(), percent: 99, least: 100 }));
+    assert_eq!(
+        guard.reason(),
+        Some(&Reason::Room { master: "m1".into(), percent: 99, least: 100 })
+    );
 }
 
 #[test]
 fn every_reason_says_what_and_how_much() {
-    let quorum = Reason::Quorum { healthy: 1, voters: 3, majority: 2, missing: vec!["m1".into(), "m3".into()] };
+    let quorum = Reason::Quorum {
+        healthy: 1,
+        voters: 3,
+        majority: 2,
+        missing: vec!["m1".into(), "m3".into()],
+    };
     let hashes = Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 };
     for (reason, words) in [
         (

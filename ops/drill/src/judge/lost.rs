@@ -37,7 +37,9 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
     let mut acked: Vec<Acked> = notes
         .iter()
         .filter_map(|note| {
-            let Note::Write { began_ms, ended_ms, value, entry, end, .. } = note else { return None };
+            let Note::Write { began_ms, ended_ms, value, entry, end, .. } = note else {
+                return None;
+            };
             let entry = entry.filter(|_| end.is_done())?;
             Some(Acked { value: *value, entry, began: *began_ms, ended: *ended_ms })
         })
@@ -46,7 +48,10 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
     let mut owners: BTreeMap<u64, u64> = BTreeMap::new();
     for write in &acked {
         if let Some(other) = owners.insert(write.entry, write.value) {
-            lost.add(format!("the writes {other} and {} were both acknowledged at entry {}", write.value, write.entry));
+            lost.add(format!(
+                "the writes {other} and {} were both acknowledged at entry {}",
+                write.value, write.entry
+            ));
         }
     }
     // Entries rise in real time: a write that began after another was acknowledged has a later one.
@@ -61,7 +66,8 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
         }
         if let Some(newest) = newest.filter(|newest| newest.entry > write.entry) {
             lost.add(format!(
-                "the write {} was acknowledged at entry {}, and the later write {} at entry {}: the log went back",
+                "the write {} was acknowledged at entry {}, and the later write {} at entry {}: \
+                 the log went back",
                 newest.value, newest.entry, write.value, write.entry
             ));
         }
@@ -69,10 +75,12 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
     stale_reads(notes, &acked, lost);
 }
 
-/// A confirmed read does not show a write that was over before another one began which was acknowledged before the read. Entries
-/// do not tell: a write that was carried to a second leader has the entry of the second time, and took effect at the first.
+/// A confirmed read does not show a write that was over before another one began which was
+/// acknowledged before the read. Entries do not tell: a write that was carried to a second leader
+/// has the entry of the second time, and took effect at the first.
 fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
-    let ended_of: BTreeMap<u64, u64> = acked.iter().map(|write| (write.value, write.ended)).collect();
+    let ended_of: BTreeMap<u64, u64> =
+        acked.iter().map(|write| (write.value, write.ended)).collect();
     let unknown: BTreeSet<u64> = notes
         .iter()
         .filter_map(|note| {
@@ -102,14 +110,16 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
         };
         if !is_fresh {
             lost.add(format!(
-                "{master} answered a confirmed read with {value} after the write {} was acknowledged at entry {}",
+                "{master} answered a confirmed read with {value} after the write {} was \
+                 acknowledged at entry {}",
                 newest.value, newest.entry
             ));
         }
     }
 }
 
-/// Compares what masters hold in the end with what was acknowledged and with what canaries noted down.
+/// Compares what masters hold in the end with what was acknowledged and with what canaries noted
+/// down.
 pub(super) fn lost_jobs(
     notes: &[Note],
     lost: &mut Examples,
@@ -156,21 +166,33 @@ pub(super) fn lost_jobs(
             lost.add(format!("the job {jid} was acknowledged, and {master} does not know it"));
         }
         for minion in targeted {
-            let returned =
-                told.iter().filter(|(_, known, ..)| *known).filter(|(_, _, returned, _)| returned.contains(minion));
+            let returned = told
+                .iter()
+                .filter(|(_, known, ..)| *known)
+                .filter(|(_, _, returned, _)| returned.contains(minion));
             let all = told.iter().filter(|(_, known, ..)| *known).count();
             let with = returned.count();
             if all > 0 && with == all {
                 counts.returned += 1;
-                if *kind == JobKind::Mark && has_notes.contains(minion.as_str()) && !ran.contains_key(&(minion, jid)) {
-                    lost.add(format!("{minion} returned the job {jid}, and has no note of having run it"));
+                if *kind == JobKind::Mark
+                    && has_notes.contains(minion.as_str())
+                    && !ran.contains_key(&(minion, jid))
+                {
+                    lost.add(format!(
+                        "{minion} returned the job {jid}, and has no note of having run it"
+                    ));
                 }
                 continue;
             }
-            let why = told.iter().flat_map(|(.., missing)| missing.iter()).find(|(name, _)| name == minion);
+            let why = told
+                .iter()
+                .flat_map(|(.., missing)| missing.iter())
+                .find(|(name, _)| name == minion);
             let why = why.map_or("no reason is given", |(_, why)| why.as_str());
             if with > 0 {
-                lost.add(format!("{minion}'s return of the job {jid} is at some masters only: {why}"));
+                lost.add(format!(
+                    "{minion}'s return of the job {jid} is at some masters only: {why}"
+                ));
             } else if ran.contains_key(&(minion.as_str(), jid.as_str())) {
                 lost.add(format!("{minion} ran the job {jid}, and its return is not there: {why}"));
             } else {

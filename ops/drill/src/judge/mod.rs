@@ -1,13 +1,14 @@
 //! From a drill's notes to its verdict. Pure: the same notes always give the same verdict.
 //!
 //! **What counts as lost** is looked for, never assumed:
-//! - an acknowledged canary write, if another write has its log index, if a later write found the log behind that index,
-//!   or if a confirmed read that began later does not show it;
+//! - an acknowledged canary write, if another write has its log index, if a later write found the
+//!   log behind that index, or if a confirmed read that began later does not show it;
 //! - a job that was acknowledged and that a master does not know in the end;
-//! - a return: a canary ran the job (its own notes say so), and the truth does not have what it returned.
+//! - a return: a canary ran the job (its own notes say so), and the truth does not have what it
+//!   returned.
 //!
-//! **Doubled** is a job that a canary noted down more than once. Both come from two sides that do not know of each other: what
-//! the masters hold, and what the minions wrote on their own disks.
+//! **Doubled** is a job that a canary noted down more than once. Both come from two sides that do
+//! not know of each other: what the masters hold, and what the minions wrote on their own disks.
 
 mod gaps;
 mod lost;
@@ -74,7 +75,8 @@ pub struct ObjectiveResult {
     pub met: Option<bool>,
 }
 
-/// How the cluster came back after the first fault that struck its leader, in milliseconds from the fault on.
+/// How the cluster came back after the first fault that struck its leader, in milliseconds from the
+/// fault on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Recovery {
     /// Until no reachable master named the struck leader any more.
@@ -144,8 +146,14 @@ pub struct Findings {
     pub unknown: Vec<String>,
 }
 
-/// Judges `notes`. `aborted` is the guard's reason; `struck` are the masters that lose their minions by the scenario.
-pub fn judge(objectives: &Objectives, notes: &[Note], struck: &BTreeSet<String>, aborted: Option<&Reason>) -> Findings {
+/// Judges `notes`. `aborted` is the guard's reason; `struck` are the masters that lose their
+/// minions by the scenario.
+pub fn judge(
+    objectives: &Objectives,
+    notes: &[Note],
+    struck: &BTreeSet<String>,
+    aborted: Option<&Reason>,
+) -> Findings {
     let begin_of = |wanted: Phase| {
         notes.iter().find_map(|note| {
             let Note::Phase { at_ms, phase } = note else { return None };
@@ -192,13 +200,17 @@ pub fn judge(objectives: &Objectives, notes: &[Note], struck: &BTreeSet<String>,
 }
 
 fn verdict(findings: &Findings, aborted: Option<&Reason>, is_whole: bool) -> Verdict {
-    let missed = findings.objectives.iter().any(|held| held.met == Some(false)) || !findings.violations.is_empty();
+    let missed = findings.objectives.iter().any(|held| held.met == Some(false))
+        || !findings.violations.is_empty();
     match aborted {
         // What was lost is said first, however the drill ended.
         _ if findings.lost.0 > 0 || findings.duplicated.0 > 0 => Verdict::Missed,
         Some(_) => Verdict::Aborted,
         None if missed => Verdict::Missed,
-        None if !is_whole || !findings.unknown.is_empty() || findings.objectives.iter().any(|held| held.met.is_none()) => {
+        None if !is_whole
+            || !findings.unknown.is_empty()
+            || findings.objectives.iter().any(|held| held.met.is_none()) =>
+        {
             Verdict::Unknown
         }
         None => Verdict::Pass,
@@ -218,19 +230,33 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<O
         let missing = findings.minions_missing.len();
         let (measured, met) = match (missing, findings.minion_gaps_ms) {
             (0, None) => ("no minion lost its master".to_owned(), Some(true)),
-            (0, Some(spread)) => (format!("{} ms, of {}", spread.p99, spread.count), Some(spread.p99 <= objective)),
+            (0, Some(spread)) => {
+                (format!("{} ms, of {}", spread.p99, spread.count), Some(spread.p99 <= objective))
+            }
             (missing, _) => (format!("{missing} never came back"), Some(false)),
         };
         let objective = format!("at most {objective} ms");
-        held.push(ObjectiveResult { name: "minion gap p99".into(), objective, measured, met: met.and_then(known) });
+        held.push(ObjectiveResult {
+            name: "minion gap p99".into(),
+            objective,
+            measured,
+            met: met.and_then(known),
+        });
     }
     held.push(most("lost", objectives.lost, findings.lost.0, ""));
     held.push(most("duplicated", objectives.duplicated, findings.duplicated.0, ""));
     if let Some(objective) = objectives.revoked_ms {
-        let measured = findings.revoked_ms.map_or_else(|| "no key was revoked".into(), |ms| format!("{ms} ms"));
+        let measured = findings
+            .revoked_ms
+            .map_or_else(|| "no key was revoked".into(), |ms| format!("{ms} ms"));
         let met = findings.revoked_ms.map(|ms| ms <= objective);
         let objective = format!("at most {objective} ms");
-        held.push(ObjectiveResult { name: "a revoked key is served".into(), objective, measured, met });
+        held.push(ObjectiveResult {
+            name: "a revoked key is served".into(),
+            objective,
+            measured,
+            met,
+        });
     }
     held
 }
@@ -296,7 +322,8 @@ fn differences(notes: &[Note]) -> Vec<String> {
             }
         }
         if let Note::Restored { differs, .. } = note {
-            found.extend(differs.iter().map(|what| format!("the restored cluster differs: {what}")));
+            found
+                .extend(differs.iter().map(|what| format!("the restored cluster differs: {what}")));
         }
         if let Note::Unwell { words, .. } = note {
             found.push(format!("the cluster was not well again in time: {words}"));

@@ -9,7 +9,14 @@ const OVER: u64 = 60_000;
 fn write(master: &str, began: u64, took: u64, value: u64, entry: u64) -> Note {
     let began_ms = began;
     let ended_ms = began + took;
-    Note::Write { master: master.into(), began_ms, ended_ms, value, end: End::Done, entry: Some(entry) }
+    Note::Write {
+        master: master.into(),
+        began_ms,
+        ended_ms,
+        value,
+        end: End::Done,
+        entry: Some(entry),
+    }
 }
 
 fn read(at: u64, value: u64) -> Note {
@@ -17,8 +24,10 @@ fn read(at: u64, value: u64) -> Note {
 }
 
 fn status(at_ms: u64, by: &str, leader: Option<&str>, term: u64, quorum: bool) -> Note {
-    let members =
-        BTreeMap::from([("m1".to_owned(), MemberSeen { reachable: true, votes: true, lag: None, quarantined: false })]);
+    let members = BTreeMap::from([(
+        "m1".to_owned(),
+        MemberSeen { reachable: true, votes: true, lag: None, quarantined: false },
+    )]);
     Note::Status { at_ms, by: by.into(), leader: leader.map(Into::into), term, quorum, members }
 }
 
@@ -40,7 +49,11 @@ fn job(jid: &str, minion: &str) -> Note {
 }
 
 fn truth(jid: &str, master: &str, returned: &[&str]) -> Note {
-    let missing = if returned.is_empty() { vec![("web-1".to_owned(), "nothing was heard".to_owned())] } else { vec![] };
+    let missing = if returned.is_empty() {
+        vec![("web-1".to_owned(), "nothing was heard".to_owned())]
+    } else {
+        vec![]
+    };
     let returned = returned.iter().map(|name| (*name).to_owned()).collect();
     Note::Truth { jid: jid.into(), master: master.into(), known: true, returned, missing }
 }
@@ -72,12 +85,22 @@ fn good() -> Vec<Note> {
     ];
     // Entries rise with time; none is acknowledged from 4 990 to 6 500.
     let times = (0..4_950).step_by(100).chain((6_490..OVER).step_by(100));
-    notes.extend(times.enumerate().map(|(place, at)| write("m2", at, 10, 1_000 + place as u64, 50 + place as u64)));
+    notes.extend(
+        times
+            .enumerate()
+            .map(|(place, at)| write("m2", at, 10, 1_000 + place as u64, 50 + place as u64)),
+    );
     notes
 }
 
 fn objectives() -> Objectives {
-    Objectives { write_gap_ms: 2_000, minion_gap_p99_ms: Some(3_000), lost: 0, duplicated: 0, revoked_ms: None }
+    Objectives {
+        write_gap_ms: 2_000,
+        minion_gap_p99_ms: Some(3_000),
+        lost: 0,
+        duplicated: 0,
+        revoked_ms: None,
+    }
 }
 
 fn judged(notes: &[Note]) -> Findings {
@@ -87,7 +110,11 @@ fn judged(notes: &[Note]) -> Findings {
 #[test]
 fn a_drill_that_went_well_passes_with_its_figures() {
     let findings = judged(&good());
-    assert_eq!((findings.verdict, findings.verdict.exit_code()), (Verdict::Pass, 0), "{findings:#?}");
+    assert_eq!(
+        (findings.verdict, findings.verdict.exit_code()),
+        (Verdict::Pass, 0),
+        "{findings:#?}"
+    );
     assert_eq!(findings.write_gap_ms, 6_500 - 4_910);
     let expect = Recovery {
         detect_ms: Some(700),
@@ -96,13 +123,20 @@ fn a_drill_that_went_well_passes_with_its_figures() {
         minions_back_ms: Some(2_400),
     };
     assert_eq!(findings.recovery, expect);
-    assert_eq!(findings.minion_gaps_ms, Some(Spread { count: 1, p50: 2_400, p90: 2_400, p99: 2_400, max: 2_400 }));
-    assert_eq!((findings.counts.jobs, findings.counts.returned, findings.counts.returns_due), (1, 1, 1));
+    assert_eq!(
+        findings.minion_gaps_ms,
+        Some(Spread { count: 1, p50: 2_400, p90: 2_400, p99: 2_400, max: 2_400 })
+    );
+    assert_eq!(
+        (findings.counts.jobs, findings.counts.returned, findings.counts.returns_due),
+        (1, 1, 1)
+    );
 }
 
 #[test]
 fn a_gap_beyond_the_objective_is_a_missed_objective() {
-    let missed = judge(&Objectives { write_gap_ms: 1_000, ..objectives() }, &good(), &BTreeSet::new(), None);
+    let missed =
+        judge(&Objectives { write_gap_ms: 1_000, ..objectives() }, &good(), &BTreeSet::new(), None);
     assert_eq!((missed.verdict, missed.verdict.exit_code()), (Verdict::Missed, 1));
     let slow = Objectives { minion_gap_p99_ms: Some(2_000), ..objectives() };
     let missed = judge(&slow, &good(), &BTreeSet::from(["m1".to_owned()]), None);
@@ -135,7 +169,11 @@ fn a_log_that_went_back_lost_what_was_behind() {
     let mut notes = good();
     notes.push(write("m3", 4_870, 5, 8_888, 2_000_000));
     let findings = judged(&notes);
-    assert!(findings.lost.0 > 0 && findings.lost.1[0].contains("the log went back"), "{:?}", findings.lost);
+    assert!(
+        findings.lost.0 > 0 && findings.lost.1[0].contains("the log went back"),
+        "{:?}",
+        findings.lost
+    );
 }
 
 #[test]
@@ -158,7 +196,8 @@ fn a_confirmed_read_that_is_old_shows_a_lost_write() {
 
 #[test]
 fn a_write_that_was_carried_to_a_second_leader_is_not_lost_because_its_entry_is_late() {
-    // It took effect at the first leader, before the other one; the entry of its acknowledgement is that of the second time.
+    // It took effect at the first leader, before the other one; the entry of its acknowledgement is
+    // that of the second time.
     let notes = [
         Note::Phase { at_ms: 1_100, phase: Phase::Injection },
         write("m2", 1_241, 550, 942, 86),
@@ -171,12 +210,27 @@ fn a_write_that_was_carried_to_a_second_leader_is_not_lost_because_its_entry_is_
 
 #[test]
 fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
-    let more = vec![job("j2", "web-1"), truth("j2", "m1", &[]), truth("j2", "m2", &[]), ran(&[("j1", 1), ("j2", 1)])];
+    let more = vec![
+        job("j2", "web-1"),
+        truth("j2", "m1", &[]),
+        truth("j2", "m2", &[]),
+        ran(&[("j1", 1), ("j2", 1)]),
+    ];
     lost(good(), more, "web-1 ran the job j2, and its return is not there: nothing was heard");
-    let more = vec![job("j2", "web-1"), truth("j2", "m1", &["web-1"]), truth("j2", "m2", &[]), ran(&[("j2", 1)])];
+    let more = vec![
+        job("j2", "web-1"),
+        truth("j2", "m1", &["web-1"]),
+        truth("j2", "m2", &[]),
+        ran(&[("j2", 1)]),
+    ];
     lost(good(), more, "at some masters only");
-    let unknown =
-        Note::Truth { jid: "j2".into(), master: "m2".into(), known: false, returned: vec![], missing: vec![] };
+    let unknown = Note::Truth {
+        jid: "j2".into(),
+        master: "m2".into(),
+        known: false,
+        returned: vec![],
+        missing: vec![],
+    };
     lost(
         good(),
         vec![job("j2", "web-1"), truth("j2", "m1", &["web-1"]), unknown, ran(&[("j2", 1)])],
@@ -185,7 +239,11 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
     let mut never = good();
     never.extend([job("j2", "web-1"), truth("j2", "m1", &[]), truth("j2", "m2", &[])]);
     let findings = judged(&never);
-    assert_eq!((findings.verdict, findings.counts.not_run), (Verdict::Pass, 1), "what never ran is not lost");
+    assert_eq!(
+        (findings.verdict, findings.counts.not_run),
+        (Verdict::Pass, 1),
+        "what never ran is not lost"
+    );
 }
 
 #[test]
@@ -205,7 +263,11 @@ fn what_could_not_be_found_out_is_unknown_and_no_pass() {
     assert_eq!((findings.verdict, findings.verdict.exit_code()), (Verdict::Unknown, 1));
     assert!(findings.unknown[0].contains("j2"), "{:?}", findings.unknown);
     let mut notes = good();
-    notes.push(Note::Ran { minion: "web-2".into(), jobs: BTreeMap::new(), failed: Some("silent".into()) });
+    notes.push(Note::Ran {
+        minion: "web-2".into(),
+        jobs: BTreeMap::new(),
+        failed: Some("silent".into()),
+    });
     assert_eq!(judged(&notes).verdict, Verdict::Unknown);
     let mut cut = good();
     cut.retain(|note| !matches!(note, Note::Phase { phase: Phase::Tally, .. }));
@@ -219,7 +281,10 @@ fn a_drill_that_was_broken_off_is_aborted_unless_it_lost_something() {
     assert_eq!((aborted.verdict, aborted.verdict.exit_code()), (Verdict::Aborted, 2));
     let mut notes = good();
     notes.push(ran(&[("j1", 2)]));
-    assert_eq!(judge(&objectives(), &notes, &BTreeSet::new(), Some(&reason)).verdict, Verdict::Missed);
+    assert_eq!(
+        judge(&objectives(), &notes, &BTreeSet::new(), Some(&reason)).verdict,
+        Verdict::Missed
+    );
 }
 
 #[test]
@@ -239,7 +304,11 @@ fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
     let obeyed = judged(vec![revoked, obeyed, truth("j9", "m2", &["web-1"])]);
     assert_eq!(obeyed.verdict, Verdict::Missed);
     assert!(obeyed.violations[0].contains("j9"), "{:?}", obeyed.violations);
-    assert_eq!(judged(vec![]).verdict, Verdict::Unknown, "nothing was revoked, and it should have been");
+    assert_eq!(
+        judged(vec![]).verdict,
+        Verdict::Unknown,
+        "nothing was revoked, and it should have been"
+    );
 }
 
 #[test]
@@ -247,7 +316,10 @@ fn a_minion_that_never_came_back_is_named() {
     let mut notes = good();
     notes.retain(|note| !matches!(note, Note::Moved { at_ms: 7_400, .. }));
     let findings = judged(&notes);
-    assert_eq!((findings.verdict, findings.minions_missing), (Verdict::Missed, vec!["web-1".to_owned()]));
+    assert_eq!(
+        (findings.verdict, findings.minions_missing),
+        (Verdict::Missed, vec!["web-1".to_owned()])
+    );
 }
 
 #[test]
@@ -262,12 +334,20 @@ fn a_minion_that_stays_with_a_struck_master_has_none_until_the_fault_is_over() {
         words: String::new(),
     });
     let findings = judged(&notes);
-    assert_eq!((findings.verdict, findings.minion_gaps_ms.map(|spread| spread.max)), (Verdict::Missed, Some(9_000)));
+    assert_eq!(
+        (findings.verdict, findings.minion_gaps_ms.map(|spread| spread.max)),
+        (Verdict::Missed, Some(9_000))
+    );
 }
 
 #[test]
 fn states_that_differ_and_a_cluster_that_is_not_well_again_are_no_pass() {
-    let hash = |master: &str, hash: &str| Note::Hash { at_ms: 1, master: master.into(), entry: 7, hash: hash.into() };
+    let hash = |master: &str, hash: &str| Note::Hash {
+        at_ms: 1,
+        master: master.into(),
+        entry: 7,
+        hash: hash.into(),
+    };
     let mut notes = good();
     notes.extend([hash("m1", "aa"), hash("m2", "ab")]);
     assert_eq!(judged(&notes).verdict, Verdict::Missed);

@@ -1,7 +1,9 @@
-//! What a scenario means for this cluster, now: who is struck with what, and whether that may be. Pure.
+//! What a scenario means for this cluster, now: who is struck with what, and whether that may be.
+//! Pure.
 //!
-//! **Invariants.** A plan names masters, never roles: a later leader is not struck. What is taken away at one time is
-//! worked out over the whole time line, so that two harmless actions that overlap are seen for what they are.
+//! **Invariants.** A plan names masters, never roles: a later leader is not struck. What is taken
+//! away at one time is worked out over the whole time line, so that two harmless actions that
+//! overlap are seen for what they are.
 
 use crate::scenario::{Action, ActionKind, Holder, Scenario, Target};
 use saltern_wire::api::ClusterStatus;
@@ -11,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a master takes to come back after it was ended in order, for the time line of a plan, in milliseconds.
+/// How long a master takes to come back after it was ended in order, for the time line of a plan,
+/// in milliseconds.
 const RESTART_MS: u64 = 15_000;
 
 /// A master, as the plan needs it.
@@ -97,7 +100,8 @@ impl Scene {
 pub struct Step {
     /// What.
     pub kind: ActionKind,
-    /// When, in milliseconds since the first step; as soon as the one before is done if it is not set.
+    /// When, in milliseconds since the first step; as soon as the one before is done if it is not
+    /// set.
     pub at_ms: Option<u64>,
     /// How long, in milliseconds.
     pub for_ms: u64,
@@ -142,7 +146,11 @@ pub struct Floor {
 impl Floor {
     /// What `scenario` leaves of the cluster.
     pub fn of(scenario: &Scenario, scene: &Scene) -> Self {
-        let voters = scene.voters().filter(|voter| voter.reachable).map(|voter| voter.name.clone()).collect();
+        let voters = scene
+            .voters()
+            .filter(|voter| voter.reachable)
+            .map(|voter| voter.name.clone())
+            .collect();
         let needed = scene.majority() + scenario.preconditions.spare_voters as usize;
         Self { voters, needed: if scenario.preconditions.below_quorum { 0 } else { needed } }
     }
@@ -206,7 +214,14 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
         }
         let faults = faults(action, &masters, scene);
         let words = words(action, &masters, scene);
-        steps.push(Step { kind: action.kind, at_ms: action.at_ms, for_ms, masters, faults, description: words });
+        steps.push(Step {
+            kind: action.kind,
+            at_ms: action.at_ms,
+            for_ms,
+            masters,
+            faults,
+            description: words,
+        });
     }
     let floor = Floor::of(scenario, scene);
     let gone = worst_moment(&away, &floor);
@@ -214,21 +229,29 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
     if !floor.bears(&gone) {
         let names: Vec<&str> = gone.iter().map(String::as_str).collect();
         refused.push(format!(
-            "it would take {} away at one time: {healthy} of {} voters would be left, {} are needed; add masters, mend those that \
-             do not answer, or take less",
+            "it would take {} away at one time: {healthy} of {} voters would be left, \
+             {} are needed; add masters, mend those that do not answer, or take less",
             names.join(", "),
             scene.voters().count(),
             floor.needed
         ));
     }
-    Plan { steps, offline: gone, losing_minions: orphaning, disks, voters_left: (healthy, scene.majority()), refused }
+    Plan {
+        steps,
+        offline: gone,
+        losing_minions: orphaning,
+        disks,
+        voters_left: (healthy, scene.majority()),
+        refused,
+    }
 }
 
 fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
     let wanted = &scenario.preconditions;
     let mut refused = Vec::new();
     if !scene.allowed {
-        refused.push("this cluster allows no drills: `saltern config set drills_allowed true`".into());
+        refused
+            .push("this cluster allows no drills: `saltern config set drills_allowed true`".into());
     }
     if let Some(busy) = &scene.busy {
         refused.push(format!("another drill goes on: {busy}"));
@@ -244,22 +267,30 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
         .collect();
     if !unreached.is_empty() {
         refused.push(format!(
-            "the API of {} does not answer this program: a fault could not be taken back there; name every master with --server, \
-             or give a token so that https can be used",
+            "the API of {} does not answer this program: a fault could not be taken back there; \
+             name every master with --server, or give a token so that https can be used",
             unreached.join(", ")
         ));
     }
     if scene.masters.len() < wanted.masters_min as usize {
-        refused.push(format!("there are {} masters, it needs {}", scene.masters.len(), wanted.masters_min));
+        refused.push(format!(
+            "there are {} masters, it needs {}",
+            scene.masters.len(),
+            wanted.masters_min
+        ));
     }
     if scene.connected < u64::from(wanted.minions_min) {
-        refused.push(format!("{} minions are connected, it needs {}", scene.connected, wanted.minions_min));
+        refused.push(format!(
+            "{} minions are connected, it needs {}",
+            scene.connected, wanted.minions_min
+        ));
     }
     if let Some(hours) = wanted.backup_hours_max
         && scene.backup_age_s.is_none_or(|age| age > hours * 3_600)
     {
-        let age =
-            scene.backup_age_s.map_or_else(|| "there is none".into(), |age| format!("it is {} h old", age / 3_600));
+        let age = scene
+            .backup_age_s
+            .map_or_else(|| "there is none".into(), |age| format!("it is {} h old", age / 3_600));
         refused.push(format!("the newest scheduled backup must be younger than {hours} h: {age}"));
     }
     refused
@@ -274,26 +305,33 @@ fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
     let target = Target::parse(text)?;
     let leader = scene.leader.as_deref().ok_or("no master leads")?;
     let names = |wanted: &dyn Fn(&MasterSeen) -> bool| -> Vec<String> {
-        scene.masters.iter().filter(|master| wanted(master)).map(|master| master.name.clone()).collect()
+        scene
+            .masters
+            .iter()
+            .filter(|master| wanted(master))
+            .map(|master| master.name.clone())
+            .collect()
     };
     let spare = scene.voters().count() - scene.majority();
-    let followers: Vec<String> =
-        scene.voters().filter(|voter| voter.name != leader).map(|voter| voter.name.clone()).collect();
+    let followers: Vec<String> = scene
+        .voters()
+        .filter(|voter| voter.name != leader)
+        .map(|voter| voter.name.clone())
+        .collect();
     let found = match target {
         Target::Leader => vec![leader.to_owned()],
         Target::Follower => followers.into_iter().take(1).collect(),
         Target::MostMinions => {
-            let most = scene
-                .masters
-                .iter()
-                .max_by(|one, other| one.minions.cmp(&other.minions).then_with(|| other.name.cmp(&one.name)));
+            let most = scene.masters.iter().max_by(|one, other| {
+                one.minions.cmp(&other.minions).then_with(|| other.name.cmp(&one.name))
+            });
             most.map(|master| vec![master.name.clone()]).unwrap_or_default()
         }
         Target::Minority => followers.into_iter().take(spare).collect(),
         Target::LeaderMinority if spare == 0 => Vec::new(),
-        Target::LeaderMinority => {
-            std::iter::once(leader.to_owned()).chain(followers.into_iter().take(spare - 1)).collect()
-        }
+        Target::LeaderMinority => std::iter::once(leader.to_owned())
+            .chain(followers.into_iter().take(spare - 1))
+            .collect(),
         Target::All => names(&|_| true),
         Target::Each => {
             let mut each = names(&|master| master.name != leader);
@@ -305,10 +343,18 @@ fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
             for master in &scene.masters {
                 *regions.entry(&master.region).or_default() += 1;
             }
-            let own = scene.masters.iter().find(|master| master.name == leader).map(|master| master.region.as_str());
-            let smallest =
-                regions.into_iter().filter(|(region, _)| Some(*region) != own).min_by_key(|(_, count)| *count);
-            let Some((region, _)) = smallest else { return Err("all masters are in one region".into()) };
+            let own = scene
+                .masters
+                .iter()
+                .find(|master| master.name == leader)
+                .map(|master| master.region.as_str());
+            let smallest = regions
+                .into_iter()
+                .filter(|(region, _)| Some(*region) != own)
+                .min_by_key(|(_, count)| *count);
+            let Some((region, _)) = smallest else {
+                return Err("all masters are in one region".into());
+            };
             names(&|master| master.region == region)
         }
         Target::Region(region) => names(&|master| master.region == region),
@@ -325,10 +371,16 @@ fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
 /// What each master is asked to suffer.
 fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fault)> {
     let others = |of: &[String]| -> BTreeSet<String> {
-        scene.masters.iter().map(|master| master.name.clone()).filter(|name| !of.contains(name)).collect()
+        scene
+            .masters
+            .iter()
+            .map(|master| master.name.clone())
+            .filter(|name| !of.contains(name))
+            .collect()
     };
     let for_ms = action.for_ms.unwrap_or(0);
-    let each = |fault: Fault| masters.iter().map(|name| (name.clone(), fault.clone())).collect::<Vec<_>>();
+    let each =
+        |fault: Fault| masters.iter().map(|name| (name.clone(), fault.clone())).collect::<Vec<_>>();
     match action.kind {
         ActionKind::Crash => each(Fault::Crash { down_ms: for_ms }),
         ActionKind::Freeze => each(Fault::Freeze { duration_ms: for_ms }),
@@ -340,7 +392,9 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
                 (name.clone(), Fault::Slow { peers, delay_ms: action.delay_ms.unwrap_or(0) })
             })
             .collect(),
-        ActionKind::Disk => action.level.map(|level| each(Fault::Disk { level })).unwrap_or_default(),
+        ActionKind::Disk => {
+            action.level.map(|level| each(Fault::Disk { level })).unwrap_or_default()
+        }
         ActionKind::Clock => each(Fault::Clock { offset_ms: action.offset_ms.unwrap_or(0) }),
         ActionKind::Cut => {
             let direction = action.direction.unwrap_or_default();
@@ -355,10 +409,16 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
                         Direction::In => Direction::Out,
                     };
                     let peers: BTreeSet<String> = masters.iter().cloned().collect();
-                    let hold = |name: String| (name, Fault::Cut { peers: peers.clone(), direction, minions: false });
+                    let hold = |name: String| {
+                        (name, Fault::Cut { peers: peers.clone(), direction, minions: false })
+                    };
                     let mut all: Vec<_> = others(masters).into_iter().map(hold).collect();
                     if minions {
-                        all.extend(each(Fault::Cut { peers: BTreeSet::new(), direction: Direction::Both, minions }));
+                        all.extend(each(Fault::Cut {
+                            peers: BTreeSet::new(),
+                            direction: Direction::Both,
+                            minions,
+                        }));
                     }
                     all
                 }
@@ -393,29 +453,41 @@ fn words(action: &Action, masters: &[String], scene: &Scene) -> String {
             format!("cut {who} off {way}{minions} for {seconds} s")
         }
         ActionKind::Slow => {
-            format!("what {who} says to the others is {} ms late for {seconds} s", action.delay_ms.unwrap_or(0))
+            format!(
+                "what {who} says to the others is {} ms late for {seconds} s",
+                action.delay_ms.unwrap_or(0)
+            )
         }
         ActionKind::Disk => {
-            let level = action.level.map(|level| format!("{level:?}").to_lowercase()).unwrap_or_default();
+            let level =
+                action.level.map(|level| format!("{level:?}").to_lowercase()).unwrap_or_default();
             format!("the disk of {who} seems {level} for {seconds} s")
         }
         ActionKind::Clock => {
-            format!("the wall clock of {who} is wrong by {} s for {seconds} s", action.offset_ms.unwrap_or(0) / 1_000)
+            format!(
+                "the wall clock of {who} is wrong by {} s for {seconds} s",
+                action.offset_ms.unwrap_or(0) / 1_000
+            )
         }
         ActionKind::Transfer if masters.is_empty() => "hand the leadership over".into(),
         ActionKind::Transfer => format!("hand the leadership over to {who}"),
-        ActionKind::Drain => format!("drain {who}, and let it take minions again after {seconds} s"),
+        ActionKind::Drain => {
+            format!("drain {who}, and let it take minions again after {seconds} s")
+        }
         ActionKind::RotateSecret => "replace the state secret".into(),
         ActionKind::Revoke => {
             let minion = scene.sacrifice.as_deref().unwrap_or("?");
             format!("reject the key of {minion}, and accept it again after {seconds} s")
         }
-        ActionKind::Restore => "restore a backup into an empty cluster on this machine, and compare".into(),
+        ActionKind::Restore => {
+            "restore a backup into an empty cluster on this machine, and compare".into()
+        }
         ActionKind::Wait => format!("wait for {seconds} s"),
     }
 }
 
-/// The masters that are away at the moment that leaves the fewest voters; of several such moments, the one without the most.
+/// The masters that are away at the moment that leaves the fewest voters; of several such moments,
+/// the one without the most.
 fn worst_moment(away: &[(u64, u64, String)], floor: &Floor) -> BTreeSet<String> {
     let at = |moment: u64| -> BTreeSet<String> {
         let there = away.iter().filter(|(from, to, _)| *from <= moment && moment < *to);

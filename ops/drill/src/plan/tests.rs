@@ -28,7 +28,12 @@ fn scene(masters: usize) -> Scene {
 
 fn scenario(actions: &str, preconditions: &str) -> Scenario {
     let text = format!(
-        "id: x\ntitle: x\nhypothesis: x\npreconditions: {{ {preconditions} }}\nactions:\n{actions}objectives: {{ write_gap_ms: 1 }}\n"
+        "id: x\n\
+         title: x\n\
+         hypothesis: x\n\
+         preconditions: {{ {preconditions} }}\n\
+         actions:\n\
+         {actions}objectives: {{ write_gap_ms: 1 }}\n"
     );
     parse("x.yaml", &text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
@@ -42,7 +47,11 @@ fn every_shipped_scenario_may_be_run_on_three_masters_in_three_regions() {
     for (name, text) in SHIPPED {
         let plan = plan(&parse(name, text).expect("it parses"), &scene(3));
         assert_eq!(plan.refused, Vec::<String>::new(), "{name}");
-        assert!(plan.offline.len() <= 1 || *name == "all-masters-crash", "{name}: {:?}", plan.offline);
+        assert!(
+            plan.offline.len() <= 1 || *name == "all-masters-crash",
+            "{name}: {:?}",
+            plan.offline
+        );
     }
 }
 
@@ -69,36 +78,63 @@ fn targets_become_names() {
             "{target}"
         );
     }
-    let absent = plan(&scenario("  - { do: crash, target: 'region:mars', for_ms: 1 }\n", ""), &scene);
-    assert!(absent.refused[0].contains("\"region:mars\"") && absent.refused[0].contains("m1, m2"), "{absent:?}");
+    let absent =
+        plan(&scenario("  - { do: crash, target: 'region:mars', for_ms: 1 }\n", ""), &scene);
+    assert!(
+        absent.refused[0].contains("\"region:mars\"") && absent.refused[0].contains("m1, m2"),
+        "{absent:?}"
+    );
 }
 
 #[test]
 fn nothing_goes_below_the_quorum_that_does_not_say_so() {
-    let two = "  - { do: crash, target: leader, for_ms: 5000 }\n  - { do: cut, target: follower, at_ms: 4000, for_ms: 5000 }\n";
+    let two = "  - { do: crash, target: leader, for_ms: 5000 }\n  - { do: cut, target: follower, \
+               at_ms: 4000, for_ms: 5000 }\n";
     let refused = plan(&scenario(two, ""), &scene(3));
     assert_eq!((refused.offline.clone(), refused.voters_left), (names(&["m1", "m2"]), (1, 2)));
-    assert!(refused.refused[0].contains("m1, m2") && refused.refused[0].contains("1 of 3 voters"), "{refused:?}");
-    assert!(plan(&scenario(two, "below_quorum: true"), &scene(3)).refused.is_empty(), "unless it is the scenario");
+    assert!(
+        refused.refused[0].contains("m1, m2") && refused.refused[0].contains("1 of 3 voters"),
+        "{refused:?}"
+    );
+    assert!(
+        plan(&scenario(two, "below_quorum: true"), &scene(3)).refused.is_empty(),
+        "unless it is the scenario"
+    );
     assert!(plan(&scenario(two, ""), &scene(5)).refused.is_empty(), "five bear it");
-    assert!(!plan(&scenario(two, "spare_voters: 1"), &scene(5)).refused.is_empty(), "but not with one to spare");
+    assert!(
+        !plan(&scenario(two, "spare_voters: 1"), &scene(5)).refused.is_empty(),
+        "but not with one to spare"
+    );
     let later = two.replace("at_ms: 4000", "at_ms: 6000");
     assert!(plan(&scenario(&later, ""), &scene(3)).refused.is_empty(), "one after the other");
     let mut sick = scene(3);
     sick.masters[2].reachable = false;
     let refused = plan(&scenario("  - { do: crash, target: leader, for_ms: 5000 }\n", ""), &sick);
-    assert!(refused.refused[0].contains("1 of 3 voters would be left"), "a silent voter counts: {refused:?}");
+    assert!(
+        refused.refused[0].contains("1 of 3 voters would be left"),
+        "a silent voter counts: {refused:?}"
+    );
 }
 
 #[test]
 fn an_action_counts_from_when_it_really_begins() {
     let refused = |actions: &str| !plan(&scenario(actions, ""), &scene(3)).refused.is_empty();
     let cut = "  - { do: cut, target: leader, at_ms: 60000, for_ms: 5000 }\n";
-    assert!(refused(&format!("{cut}  - {{ do: restart, target: follower, at_ms: 60000 }}\n")), "both at 60 s");
-    assert!(refused(&format!("{cut}  - {{ do: restart, target: follower }}\n")), "it comes behind the cut, not before");
-    assert!(!refused(&format!("{cut}  - {{ do: restart, target: follower, at_ms: 65000 }}\n")), "one after the other");
+    assert!(
+        refused(&format!("{cut}  - {{ do: restart, target: follower, at_ms: 60000 }}\n")),
+        "both at 60 s"
+    );
+    assert!(
+        refused(&format!("{cut}  - {{ do: restart, target: follower }}\n")),
+        "it comes behind the cut, not before"
+    );
+    assert!(
+        !refused(&format!("{cut}  - {{ do: restart, target: follower, at_ms: 65000 }}\n")),
+        "one after the other"
+    );
     // The wait ends at 20 s, whatever the crash says; the cut begins there and lasts.
-    let late = "  - { do: wait, for_ms: 20000 }\n  - { do: crash, target: leader, at_ms: 5000, for_ms: 10000 }\n\
+    let late = "  - { do: wait, for_ms: 20000 }\n  - { do: crash, target: leader, at_ms: 5000, \
+                for_ms: 10000 }\n\
                 \x20 - { do: cut, target: follower, at_ms: 25000, for_ms: 5000 }\n";
     assert!(refused(late), "the crash cannot begin before the wait is over");
 }
@@ -109,10 +145,16 @@ fn the_worst_moment_is_the_one_with_the_fewest_voters() {
     for learner in &mut scene.masters[3..] {
         learner.votes = false;
     }
-    let cut = |name: &str, at: u64| format!("  - {{ do: cut, target: 'master:{name}', at_ms: {at}, for_ms: 1000 }}\n");
+    let cut = |name: &str, at: u64| {
+        format!("  - {{ do: cut, target: 'master:{name}', at_ms: {at}, for_ms: 1000 }}\n")
+    };
     let learners = [cut("m4", 0), cut("m5", 0), cut("m6", 0)].concat();
     let harmless = plan(&scenario(&learners, ""), &scene);
-    assert_eq!((harmless.refused, harmless.voters_left), (vec![], (3, 2)), "learners do not count towards a majority");
+    assert_eq!(
+        (harmless.refused, harmless.voters_left),
+        (vec![], (3, 2)),
+        "learners do not count towards a majority"
+    );
     let voters = [cut("m2", 5000), cut("m3", 5000)].concat();
     let refused = plan(&scenario(&format!("{learners}{voters}"), ""), &scene);
     assert_eq!((refused.offline, refused.voters_left), (names(&["m2", "m3"]), (1, 2)));
@@ -126,7 +168,10 @@ fn what_may_go_is_asked_again_when_it_goes() {
     assert!(floor.bears(&names(&["m1"])) && floor.bears(&names(&["m1", "stranger"])));
     assert!(!floor.bears(&names(&["m1", "m2"])));
     let all = scenario("  - { do: crash, target: all, for_ms: 5000 }\n", "below_quorum: true");
-    assert!(Floor::of(&all, &scene(3)).bears(&names(&["m1", "m2", "m3"])), "unless it is the scenario");
+    assert!(
+        Floor::of(&all, &scene(3)).bears(&names(&["m1", "m2", "m3"])),
+        "unless it is the scenario"
+    );
 }
 
 #[test]
@@ -140,9 +185,16 @@ fn what_is_missing_is_said_with_its_remedy_and_all_at_once() {
     let wanted = "masters_min: 5, minions_min: 99, backup_hours_max: 24";
     let plan = plan(&scenario("  - { do: revoke, for_ms: 5000 }\n", wanted), &scene);
     let told = plan.refused.join("\n");
-    for words in
-        ["drills_allowed true", "d7", "m3", "--server", "3 masters", "15 minions", "25 h old", "--sacrifice MINION"]
-    {
+    for words in [
+        "drills_allowed true",
+        "d7",
+        "m3",
+        "--server",
+        "3 masters",
+        "15 minions",
+        "25 h old",
+        "--sacrifice MINION",
+    ] {
         assert!(told.contains(words), "{words}: {told}");
     }
 }
@@ -150,13 +202,15 @@ fn what_is_missing_is_said_with_its_remedy_and_all_at_once() {
 #[test]
 fn a_cut_is_held_by_the_target_or_by_the_others_and_its_direction_follows() {
     let cut = |rest: &str| {
-        let action = format!("  - {{ do: cut, target: follower, for_ms: 9, direction: out{rest} }}\n");
+        let action =
+            format!("  - {{ do: cut, target: follower, for_ms: 9, direction: out{rest} }}\n");
         plan(&scenario(&action, ""), &scene(3)).steps.remove(0).faults
     };
     let own = Fault::Cut { peers: names(&["m1", "m3"]), direction: Direction::Out, minions: false };
     assert_eq!(cut(""), vec![("m2".to_owned(), own)]);
     let held = Fault::Cut { peers: names(&["m2"]), direction: Direction::In, minions: false };
     let minions = Fault::Cut { peers: names(&[]), direction: Direction::Both, minions: true };
-    let expect = vec![("m1".to_owned(), held.clone()), ("m3".to_owned(), held), ("m2".to_owned(), minions)];
+    let expect =
+        vec![("m1".to_owned(), held.clone()), ("m3".to_owned(), held), ("m2".to_owned(), minions)];
     assert_eq!(cut(", held_by: others, minions: true"), expect);
 }

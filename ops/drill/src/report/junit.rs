@@ -29,10 +29,17 @@ pub fn text(report: &Report) -> String {
             }
         };
         // Writing into a text cannot fail.
-        let _ = writeln!(cases, "    <testcase classname=\"drill.{class}\" name=\"{name}\">{body}</testcase>");
+        let _ = writeln!(
+            cases,
+            "    <testcase classname=\"drill.{class}\" name=\"{name}\">{body}</testcase>"
+        );
     };
     for held in &findings.objectives {
-        case(&held.name, held.met, &format!("{} is wanted, {} was measured", held.objective, held.measured));
+        case(
+            &held.name,
+            held.met,
+            &format!("{} is wanted, {} was measured", held.objective, held.measured),
+        );
     }
     for broken in &findings.violations {
         case("promises", Some(false), broken);
@@ -42,15 +49,21 @@ pub fn text(report: &Report) -> String {
     }
     match (&report.aborted, findings.verdict) {
         (Some(reason), _) => case("came to its end", Some(false), reason),
-        (None, Verdict::Unknown) => case("verdict", Some(false), "unknown: not everything could be found out"),
-        (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => case("came to its end", Some(true), ""),
+        (None, Verdict::Unknown) => {
+            case("verdict", Some(false), "unknown: not everything could be found out")
+        }
+        (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => {
+            case("came to its end", Some(true), "")
+        }
     }
     let seconds = report.took_ms as f64 / 1_000.0;
     let name = escape_xml(&report.scenario.title);
     let started = escape_xml(&report.started);
     format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n  <testsuite name=\"{name}\" tests=\"{tests}\" \
-         failures=\"{failures}\" errors=\"0\" skipped=\"{skipped}\" time=\"{seconds:.3}\" timestamp=\"{started}\">\n{cases}  \
-         </testsuite>\n</testsuites>\n"
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+         <testsuites>\n  <testsuite name=\"{name}\" tests=\"{tests}\" failures=\"{failures}\" \
+         errors=\"0\" skipped=\"{skipped}\" time=\"{seconds:.3}\" timestamp=\"{started}\">\n\
+         {cases}  </testsuite>\n\
+         </testsuites>\n"
     )
 }

@@ -1,12 +1,12 @@
-//! What is kept of a drill: one directory a run, with a page for people, a document for programs, a file for continuous
-//! integration, and the notes that all three were made of.
+//! What is kept of a drill: one directory a run, with a page for people, a document for programs, a
+//! file for continuous integration, and the notes that all three were made of.
 //!
 //! ```text
 //!   DIR/20261123-180000-leader-crash-0a1b2c/{report.html, report.json, junit.xml, notes.ndjson}
 //! ```
 //!
-//! **Invariants.** A report says nothing that does not follow from the notes and from what the masters said of themselves. A page
-//! needs nothing from elsewhere and no script.
+//! **Invariants.** A report says nothing that does not follow from the notes and from what the
+//! masters said of themselves. A page needs nothing from elsewhere and no script.
 
 pub mod junit;
 pub mod page;
@@ -118,7 +118,8 @@ impl Report {
                 (format!("{from} to {to} ms"), off)
             }
         };
-        let moved = self.findings.minion_gaps_ms.map_or(0, |spread| spread.count) + self.findings.minions_missing.len();
+        let moved = self.findings.minion_gaps_ms.map_or(0, |spread| spread.count)
+            + self.findings.minions_missing.len();
         let off = [
             ["write gap".to_owned(), foretold, format!("{gap} ms"), off],
             [
@@ -142,7 +143,8 @@ impl Report {
         format!("{day}-{moment}-{}-{drill}", self.scenario.id.to_ascii_lowercase())
     }
 
-    /// What people read of it at the masters: the same figures, with names that need no explanation.
+    /// What people read of it at the masters: the same figures, with names that need no
+    /// explanation.
     pub fn brief(&self) -> Value {
         let findings = &self.findings;
         let forecast: Vec<Value> = self
@@ -152,7 +154,8 @@ impl Report {
                 json!({ "name": name, "predicted": predicted, "measured": measured, "deviation": deviation })
             })
             .collect();
-        let steps: Vec<&str> = self.plan.steps.iter().map(|step| step.description.as_str()).collect();
+        let steps: Vec<&str> =
+            self.plan.steps.iter().map(|step| step.description.as_str()).collect();
         let found: Vec<&String> = findings
             .lost
             .1
@@ -221,7 +224,8 @@ pub fn all(reports: &Path) -> Vec<(PathBuf, Report)> {
         .flatten()
         .filter_map(|entry| {
             let file = entry.path().join("report.json");
-            let short = std::fs::metadata(&file).is_ok_and(|about| about.len() <= DOCUMENT_BYTES_MAX);
+            let short =
+                std::fs::metadata(&file).is_ok_and(|about| about.len() <= DOCUMENT_BYTES_MAX);
             let text = short.then(|| std::fs::read_to_string(&file).ok()).flatten()?;
             Some((entry.path(), serde_json::from_str::<Report>(&text).ok()?))
         })
@@ -242,16 +246,19 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     let mut todo = Vec::new();
     if findings.lost.0 > 0 || findings.duplicated.0 > 0 {
         todo.push(
-            "Something acknowledged is lost or was done twice: keep notes.ndjson and `saltern-master check` of every master, and \
-             report it as a bug."
+            "Something acknowledged is lost or was done twice: \
+             keep notes.ndjson and `saltern-master check` of every master, \
+             and report it as a bug."
                 .into(),
         );
     }
     if let Some(reason) = aborted {
         todo.push(format!("Find out why it was broken off before it is run again: {reason}."));
     }
-    for held in
-        findings.objectives.iter().filter(|held| held.met == Some(false) && held.name != "lost" && held.name != "duplicated")
+    for held in findings
+        .objectives
+        .iter()
+        .filter(|held| held.met == Some(false) && held.name != "lost" && held.name != "duplicated")
     {
         todo.push(format!(
             "{}: {} was measured, {} is wanted. Fix it, or change the objective knowingly.",
@@ -259,7 +266,10 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
         ));
     }
     if !findings.minions_missing.is_empty() {
-        todo.push(format!("Look at the minions that did not come back: {}.", findings.minions_missing.join(", ")));
+        todo.push(format!(
+            "Look at the minions that did not come back: {}.",
+            findings.minions_missing.join(", ")
+        ));
     }
     if !findings.unknown.is_empty() {
         todo.push("Run it again: not everything could be found out.".into());

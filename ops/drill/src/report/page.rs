@@ -180,8 +180,12 @@ fn consistency(findings: &Findings) -> Markup {
     let counts = &findings.counts;
     let (lost_count, lost) = &findings.lost;
     let (duplicated_count, duplicated) = &findings.duplicated;
-    let problems: Vec<&String> =
-        lost.iter().chain(duplicated).chain(&findings.violations).chain(&findings.unknown).collect();
+    let problems: Vec<&String> = lost
+        .iter()
+        .chain(duplicated)
+        .chain(&findings.violations)
+        .chain(&findings.unknown)
+        .collect();
 
     html! {
         section {

@@ -53,7 +53,8 @@ pub fn of(notes: &[Note]) -> Series {
     series
 }
 
-/// Each fault from its beginning to its end; one whose end was not seen lasts until the undo is over.
+/// Each fault from its beginning to its end; one whose end was not seen lasts until the undo is
+/// over.
 fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
     let undone = notes.iter().find_map(|note| {
         let Note::Phase { at_ms, phase: Phase::Recovery } = note else { return None };
@@ -84,12 +85,15 @@ fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
     bands
 }
 
-/// Of those with a quorum, the newest term counts: a master that was cut off goes on naming the former leader.
+/// Of those with a quorum, the newest term counts: a master that was cut off goes on naming the
+/// former leader.
 fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
     let mut seen: Vec<(u64, u64, &str)> = notes
         .iter()
         .filter_map(|note| {
-            let Note::Status { at_ms, leader: Some(leader), term, quorum: true, .. } = note else { return None };
+            let Note::Status { at_ms, leader: Some(leader), term, quorum: true, .. } = note else {
+                return None;
+            };
             Some((*at_ms, *term, leader.as_str()))
         })
         .collect();
@@ -107,7 +111,12 @@ fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
             }
         }
         newest = term;
-        bands.push(Band { from_ms: at, to_ms: at, name: leader.into(), title: format!("{leader}, term {term}") });
+        bands.push(Band {
+            from_ms: at,
+            to_ms: at,
+            name: leader.into(),
+            title: format!("{leader}, term {term}"),
+        });
     }
     if let Some(last) = bands.last_mut() {
         last.to_ms = length_ms;

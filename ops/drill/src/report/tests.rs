@@ -28,14 +28,22 @@ fn notes() -> Vec<Note> {
         let master = "m2".to_owned();
         let value = place as u64;
         let entry = Some(place as u64);
-        notes.push(Note::Write { master, began_ms: at, ended_ms: at + 7, value, end: End::Done, entry });
+        notes.push(Note::Write {
+            master,
+            began_ms: at,
+            ended_ms: at + 7,
+            value,
+            end: End::Done,
+            entry,
+        });
     }
     notes
 }
 
 fn report(aborted: Option<&Reason>) -> Report {
     let scenario = parse("x", SHIPPED[0].1).expect("shipped");
-    let findings = judge(&scenario.objectives, &notes(), &BTreeSet::from(["m1".to_owned()]), aborted);
+    let findings =
+        judge(&scenario.objectives, &notes(), &BTreeSet::from(["m1".to_owned()]), aborted);
     let aborted = aborted.map(ToString::to_string);
     Report {
         schema: SCHEMA.into(),
@@ -68,9 +76,14 @@ fn report(aborted: Option<&Reason>) -> Report {
 #[test]
 fn a_page_holds_everything_and_needs_nothing_from_elsewhere() {
     let page = page::page(&report(None), &notes());
-    for words in
-        ["The leader crashes", "<strong>pass</strong>", "lost", "crash m1", "prefers-color-scheme: dark", "900 ms"]
-    {
+    for words in [
+        "The leader crashes",
+        "<strong>pass</strong>",
+        "lost",
+        "crash m1",
+        "prefers-color-scheme: dark",
+        "900 ms",
+    ] {
         assert!(page.contains(words), "{words} is missing");
     }
     for never in ["<script", "http://", "https://", "src=", "@import", "url("] {
@@ -84,7 +97,10 @@ fn a_page_holds_everything_and_needs_nothing_from_elsewhere() {
 fn a_drill_that_was_broken_off_says_why_everywhere() {
     let report = report(Some(&Reason::Quarantine("m3".into())));
     let page = page::page(&report, &notes());
-    assert!(page.contains("<strong>aborted</strong>") && page.contains("m3 quarantined itself"), "{page}");
+    assert!(
+        page.contains("<strong>aborted</strong>") && page.contains("m3 quarantined itself"),
+        "{page}"
+    );
     let junit = junit::text(&report);
     assert!(junit.contains("failures=\"1\"") && junit.contains("m3 quarantined itself"), "{junit}");
     assert!(report.follow_ups[0].contains("m3 quarantined itself"));
@@ -113,7 +129,9 @@ fn what_is_written_is_read_back_and_compared_with() {
     assert_eq!(previous(dir.path(), "leader-crash", "other"), None, "of another cluster");
     let mut next = report(None);
     next.previous = Some(before);
-    assert!(page::page(&next, &notes()).contains("2026-11-23T18:00:00Z, on the same configuration"));
+    assert!(
+        page::page(&next, &notes()).contains("2026-11-23T18:00:00Z, on the same configuration")
+    );
 }
 
 #[test]
@@ -131,7 +149,8 @@ fn what_masters_keep_bears_a_name_that_they_take_and_says_the_same() {
 #[test]
 fn the_forecast_is_held_against_what_came() {
     use saltern_wire::api::Outlook;
-    let outlook = || Outlook { quorum: true, failure_tolerance: 0, leader: None, candidates: vec![] };
+    let outlook =
+        || Outlook { quorum: true, failure_tolerance: 0, leader: None, candidates: vec![] };
     let mut report = report(None);
     let mut foretold = |gap| {
         report.forecast = Some(Forecast {

@@ -1,9 +1,9 @@
 //! What a drill is, as it is written down: a YAML file, shipped or an operator's own. Pure.
 //!
-//! **Invariants.** An unknown key is an error that names the file and the line, and so is a key that means nothing for
-//! its action: what is written is what is done. Every figure has a bound.
+//! **Invariants.** An unknown key is an error that names the file and the line, and so is a key
+//! that means nothing for its action: what is written is what is done. Every figure has a bound.
 
-use saltern_wire::api::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, FAULT_MS_MAX, DiskLevel};
+use saltern_wire::api::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, DiskLevel, FAULT_MS_MAX};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
@@ -199,7 +199,8 @@ pub struct Action {
     /// What.
     #[serde(rename = "do")]
     pub kind: ActionKind,
-    /// When, in milliseconds since the first one; as soon as the one before is done if it is not set.
+    /// When, in milliseconds since the first one; as soon as the one before is done if it is not
+    /// set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<u64>,
     /// To whom.
@@ -235,7 +236,8 @@ pub enum Holder {
     /// The target holds back what it says and hears.
     #[default]
     Target,
-    /// The others hold back what they say to it and hear of it: that outlives a crash of the target.
+    /// The others hold back what they say to it and hear of it: that outlives a crash of the
+    /// target.
     Others,
 }
 
@@ -259,13 +261,15 @@ struct Places {
 
 /// Reads a scenario. `file` is named in errors.
 pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
-    let refuse = |line: u64, cause: String| ScenarioError { file: file.into(), line: line.max(1), cause };
+    let refuse =
+        |line: u64, cause: String| ScenarioError { file: file.into(), line: line.max(1), cause };
     let options = serde_saphyr::options! { strict_booleans: true };
-    let scenario: Scenario = serde_saphyr::from_str_with_options(text, options).map_err(|error| {
-        let line = error.location().map_or(1, |location| location.line());
-        let cause = error.without_snippet().to_string();
-        refuse(line, cause.lines().next().unwrap_or("it does not parse").to_owned())
-    })?;
+    let scenario: Scenario =
+        serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+            let line = error.location().map_or(1, |location| location.line());
+            let cause = error.without_snippet().to_string();
+            refuse(line, cause.lines().next().unwrap_or("it does not parse").to_owned())
+        })?;
     let places: Vec<u64> = serde_saphyr::from_str::<Places>(text)
         .map(|places| places.actions.iter().map(|action| action.defined.line()).collect())
         .unwrap_or_default();
@@ -276,8 +280,12 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
     };
     check_head(&scenario).map_err(|(key, cause)| refuse(key_line(key), cause))?;
     for (place, action) in scenario.actions.iter().enumerate() {
-        let named =
-            |cause: String| refuse(line_of(place), format!("action {} ({}): {cause}", place + 1, action.kind.name()));
+        let named = |cause: String| {
+            refuse(
+                line_of(place),
+                format!("action {} ({}): {cause}", place + 1, action.kind.name()),
+            )
+        };
         check_action(action).map_err(named)?;
     }
     Ok(scenario)
@@ -285,11 +293,17 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
 
 fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
     let id = &scenario.id;
-    if id.is_empty() || id.len() > 64 || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+    if id.is_empty()
+        || id.len() > 64
+        || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    {
         return Err(("id", format!("{id:?} is no name: letters, digits and dashes, at most 64")));
     }
     if scenario.actions.is_empty() || scenario.actions.len() > ACTIONS_MAX {
-        return Err(("actions", format!("there are {} actions; write 1 to {ACTIONS_MAX}", scenario.actions.len())));
+        return Err((
+            "actions",
+            format!("there are {} actions; write 1 to {ACTIONS_MAX}", scenario.actions.len()),
+        ));
     }
     let probes = &scenario.probes;
     for (key, value, least, most) in [
@@ -351,9 +365,15 @@ fn check_action(action: &Action) -> Result<(), String> {
     if let Some(target) = &action.target {
         Target::parse(target)?;
     }
-    let most = if matches!(action.kind, ActionKind::Crash | ActionKind::Freeze) { DOWN_MS_MAX } else { FAULT_MS_MAX };
+    let most = if matches!(action.kind, ActionKind::Crash | ActionKind::Freeze) {
+        DOWN_MS_MAX
+    } else {
+        FAULT_MS_MAX
+    };
     match action.for_ms {
-        Some(for_ms) if !(1..=most).contains(&for_ms) => Err(format!("for_ms is {for_ms}: it must be 1 to {most}")),
+        Some(for_ms) if !(1..=most).contains(&for_ms) => {
+            Err(format!("for_ms is {for_ms}: it must be 1 to {most}"))
+        }
         _ if action.delay_ms.is_some_and(|delay| !(1..=DELAY_MS_MAX).contains(&delay)) => {
             Err(format!("delay_ms must be 1 to {DELAY_MS_MAX}"))
         }
@@ -413,8 +433,8 @@ impl Target {
 
 fn unknown_target(text: &str) -> String {
     format!(
-        "{text:?} is no target: write leader, follower, most-minions, minority, leader-minority, other-region, each, all, \
-         region:NAME, zone:NAME or master:NAME"
+        "{text:?} is no target: write leader, follower, most-minions, minority, leader-minority, \
+         other-region, each, all, region:NAME, zone:NAME or master:NAME"
     )
 }
 

@@ -5,14 +5,20 @@ use super::*;
 #[test]
 fn every_shipped_scenario_parses_bears_its_name_and_states_objectives() {
     for (name, text) in SHIPPED {
-        let scenario = parse(&format!("{name}.yaml"), text).unwrap_or_else(|error| panic!("{error}"));
+        let scenario =
+            parse(&format!("{name}.yaml"), text).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(scenario.id, *name);
-        assert!(scenario.hypothesis.len() > 40 && !scenario.title.is_empty(), "{name} says what it expects");
+        assert!(
+            scenario.hypothesis.len() > 40 && !scenario.title.is_empty(),
+            "{name} says what it expects"
+        );
         assert_eq!((scenario.objectives.lost, scenario.objectives.duplicated), (0, 0), "{name}");
     }
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let files = std::fs::read_dir(dir).expect("the directory").flatten();
-    let yaml = files.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "yaml")).count();
+    let yaml = files
+        .filter(|entry| entry.path().extension().is_some_and(|extension| extension == "yaml"))
+        .count();
     assert_eq!(yaml, SHIPPED.len(), "every file is shipped");
 }
 
@@ -36,7 +42,10 @@ objectives:
 fn a_scenario_of_ones_own_is_read_as_written() {
     let scenario = parse("mine.yaml", GOOD).expect("it is good");
     assert_eq!((scenario.actions.len(), scenario.actions[1].direction), (2, Some(Direction::In)));
-    assert_eq!((scenario.probes.clone(), scenario.abort.clone()), (Probes::default(), Abort::default()));
+    assert_eq!(
+        (scenario.probes.clone(), scenario.abort.clone()),
+        (Probes::default(), Abort::default())
+    );
     assert_eq!((scenario.recovery_s, scenario.preconditions.below_quorum), (60, false));
 }
 
@@ -57,10 +66,22 @@ fn what_is_unknown_is_named_with_its_line() {
 
 #[test]
 fn what_means_nothing_is_named_with_its_action_and_what_would_be_right() {
-    refused(&GOOD.replace("    direction: in", "    delay_ms: 5"), 8, &["action 2 (cut)", "delay_ms", "direction"]);
+    refused(
+        &GOOD.replace("    direction: in", "    delay_ms: 5"),
+        8,
+        &["action 2 (cut)", "delay_ms", "direction"],
+    );
     refused(&GOOD.replace("    target: leader\n", ""), 5, &["action 1 (crash)", "needs target"]);
-    refused(&GOOD.replace("target: leader", "target: boss"), 5, &["\"boss\"", "most-minions", "region:NAME"]);
+    refused(
+        &GOOD.replace("target: leader", "target: boss"),
+        5,
+        &["\"boss\"", "most-minions", "region:NAME"],
+    );
     refused(&GOOD.replace("for_ms: 2000", "for_ms: 99999999"), 5, &["99999999", "300000"]);
     refused(&GOOD.replace("id: mine", "id: my drill"), 1, &["my drill", "dashes"]);
-    refused(&GOOD.replace("write_gap_ms: 5000", "write_gap_ms: 0"), 13, &["write_gap_ms is 0", "3600000"]);
+    refused(
+        &GOOD.replace("write_gap_ms: 5000", "write_gap_ms: 0"),
+        13,
+        &["write_gap_ms is 0", "3600000"],
+    );
 }

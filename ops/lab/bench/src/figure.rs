@@ -72,7 +72,16 @@ pub struct Figure {
 impl Figure {
     /// A figure of now.
     pub fn new(name: impl Into<String>, value: f64, unit: &'static str) -> Self {
-        Self { name: name.into(), value, unit, load: load(), minions: None, peer: None, ratio: None, aim: None }
+        Self {
+            name: name.into(),
+            value,
+            unit,
+            load: load(),
+            minions: None,
+            peer: None,
+            ratio: None,
+            aim: None,
+        }
     }
 
     /// The same, of so many minions.
@@ -101,14 +110,18 @@ impl Figure {
         match output {
             Output::Json => println!("{}", serde_json::to_string(self).unwrap_or_default()),
             Output::Table => {
-                let ratio = self.ratio.map_or(String::new(), |ratio| format!(", ours × {ratio:.2}"));
+                let ratio =
+                    self.ratio.map_or(String::new(), |ratio| format!(", ours × {ratio:.2}"));
                 let peer = self.peer.map(|peer| format!("  {peer}{ratio}"));
                 let name = &self.name;
                 let value = self.value;
                 let unit = self.unit;
                 let load = self.load;
                 let aim = self.aim.map(|aim| format!("  ({aim})")).unwrap_or_default();
-                println!("{name:<34} {value:>12.2} {unit:<10} load {load:.1}{}{aim}", peer.unwrap_or_default());
+                println!(
+                    "{name:<34} {value:>12.2} {unit:<10} load {load:.1}{}{aim}",
+                    peer.unwrap_or_default()
+                );
             }
         }
     }

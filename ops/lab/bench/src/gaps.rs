@@ -33,7 +33,8 @@ pub async fn leader_killed(
         let watch = FailoverProbe::start(cluster, &survivors, &Default::default(), clock);
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.fleet.masters[leader].process.take().context("the leader runs")?.kill();
-        // Watched until well after the new leader must have been elected; the gap itself is measured, not this pause.
+        // Watched until well after the new leader must have been elected; the gap itself is
+        // measured, not this pause.
         tokio::time::sleep(Duration::from_secs(4)).await;
         gaps.push(watch.end().await.longest_gap.as_secs_f64() * 1e3);
         restart(cluster, leader).await?;
@@ -44,7 +45,8 @@ pub async fn leader_killed(
     ])
 }
 
-/// Time from a fault of the master with the most minions until each of its minions is attached to another master, over `rounds`.
+/// Time from a fault of the master with the most minions until each of its minions is attached to
+/// another master, over `rounds`.
 pub async fn minion_moved(
     cluster: &mut Cluster,
     clock: &(impl Clock + Clone),

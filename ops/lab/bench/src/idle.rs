@@ -1,4 +1,5 @@
-//! `ops/bench idle`: what each of three masters costs while eight minions are attached and nothing happens.
+//! `ops/bench idle`: what each of three masters costs while eight minions are attached and nothing
+//! happens.
 
 use super::figure::Figure;
 use super::threads::Threads;
@@ -10,7 +11,8 @@ use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// How long the cluster rests first: fresh masters probe each other often, and minions open their standby sessions.
+/// How long the cluster rests first: fresh masters probe each other often, and minions open their
+/// standby sessions.
 const SETTLE: Duration = Duration::from_secs(15);
 
 /// What the benchmark may be told.
@@ -24,20 +26,24 @@ pub struct Arguments {
     pub seconds: u64,
 }
 
-/// Measures and writes the figures, master by master: processor, proportional set size, and wake-ups by the name of the thread.
+/// Measures and writes the figures, master by master: processor, proportional set size, and
+/// wake-ups by the name of the thread.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
-    let plan = Plan { masters: 3, minions: MINIONS, dir: dir.path().to_path_buf(), ..Plan::default() };
+    let plan =
+        Plan { masters: 3, minions: MINIONS, dir: dir.path().to_path_buf(), ..Plan::default() };
     let cluster = Cluster::bring_up(plan, &mut |what| eprintln!("… {what}")).await?;
-    let masters: Vec<_> = cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref()).collect();
+    let masters: Vec<_> =
+        cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref()).collect();
     tokio::time::sleep(SETTLE).await;
     eprintln!("… doing nothing for {} s", arguments.seconds);
     let clock = SystemClock::new();
     let before: Vec<_> = masters.iter().map(|master| Threads::of([master.id()])).collect();
     tokio::time::sleep(Duration::from_secs(arguments.seconds)).await;
     for ((master, before), number) in masters.iter().zip(before).zip(1..) {
-        let put =
-            |name: &str, value, unit| Figure::new(format!("idle_{number}_{name}"), value, unit).print(arguments.output);
+        let put = |name: &str, value, unit| {
+            Figure::new(format!("idle_{number}_{name}"), value, unit).print(arguments.output)
+        };
         let used = Threads::of([master.id()]).since(&before);
         let seconds = clock.monotonic().as_secs_f64();
         let processor = Duration::from_nanos(used.values().map(|usage| usage.processor_ns).sum());

@@ -1,4 +1,5 @@
-//! `ops/bench`: figures of this machine, measured on a cluster of real processes that it starts itself.
+//! `ops/bench`: figures of this machine, measured on a cluster of real processes that it starts
+//! itself.
 //!
 //! ```text
 //!   figure ── name, value, unit, load        one JSON object a line with -o json
@@ -9,8 +10,8 @@
 //!   links  ── `ops/bench links`: a minion behind a long, lossy or slow link
 //! ```
 //!
-//! **Invariants.** A figure is what was measured in this run; the load average of the machine stands beside it. Nothing here is
-//! a test: a slow machine gives large numbers, not failures.
+//! **Invariants.** A figure is what was measured in this run; the load average of the machine
+//! stands beside it. Nothing here is a test: a slow machine gives large numbers, not failures.
 
 pub mod figure;
 pub mod fleet;
@@ -91,7 +92,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
     let clock = SystemClock::new();
     let put = |figure: Figure| figure.print(arguments.output);
-    let plan = Plan { masters: 3, minions: MINIONS, dir: dir.path().to_path_buf(), ..Plan::default() };
+    let plan =
+        Plan { masters: 3, minions: MINIONS, dir: dir.path().to_path_buf(), ..Plan::default() };
     let started = clock.monotonic();
     let mut cluster = Cluster::bring_up(plan, &mut |what| eprintln!("… {what}")).await?;
     put(Figure::seconds("cluster_up_s", clock.monotonic().saturating_sub(started)));
@@ -105,10 +107,14 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for figure in gaps::leader_killed(&mut cluster, &clock, arguments.rounds).await? {
         put(figure);
     }
-    for figure in gaps::minion_moved(&mut cluster, &clock, gaps::Fault::Kill, arguments.rounds).await? {
+    for figure in
+        gaps::minion_moved(&mut cluster, &clock, gaps::Fault::Kill, arguments.rounds).await?
+    {
         put(figure);
     }
-    for figure in gaps::minion_moved(&mut cluster, &clock, gaps::Fault::Freeze, arguments.rounds).await? {
+    for figure in
+        gaps::minion_moved(&mut cluster, &clock, gaps::Fault::Freeze, arguments.rounds).await?
+    {
         put(figure);
     }
     Ok(())

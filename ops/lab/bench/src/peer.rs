@@ -1,4 +1,5 @@
-//! The programs that Saltern is compared with. Scripts in `ops/lab/bench/peers/` install and start them.
+//! The programs that Saltern is compared with. Scripts in `ops/lab/bench/peers/` install and start
+//! them.
 
 use anyhow::Context;
 use std::io::{BufRead, BufReader};
@@ -27,12 +28,24 @@ impl Peer {
     /// Starts the peer `name` in `dir`; `None` if it is not installed, which its script has said.
     pub fn start(name: &str, dir: &Path) -> anyhow::Result<Option<Self>> {
         // Each listener holds its port until all are known.
-        let held = (0..2 * MEMBERS).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-        let ports = held.into_iter().map(|held| Ok(held.local_addr()?.port())).collect::<std::io::Result<Vec<_>>>()?;
+        let held = (0..2 * MEMBERS)
+            .map(|_| TcpListener::bind("127.0.0.1:0"))
+            .collect::<Result<Vec<_>, _>>()?;
+        let ports = held
+            .into_iter()
+            .map(|held| Ok(held.local_addr()?.port()))
+            .collect::<std::io::Result<Vec<_>>>()?;
         let mut command = script(name);
-        command.arg(dir).args(ports.iter().map(u16::to_string)).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+            .arg(dir)
+            .args(ports.iter().map(u16::to_string))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut script = command.spawn().with_context(|| format!("ops/lab/bench/peers/{name}"))?;
-        let name = BufReader::new(script.stdout.take().context("it is piped")?).lines().next().transpose()?;
+        let name = BufReader::new(script.stdout.take().context("it is piped")?)
+            .lines()
+            .next()
+            .transpose()?;
         Ok(name.map(|name| Self { name: name.leak(), ports: ports[..MEMBERS].to_vec(), script }))
     }
 }

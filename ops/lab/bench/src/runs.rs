@@ -1,7 +1,8 @@
-//! `ops/bench files` and `ops/bench runs`: from a changed line on the operator's disk to masters and minions.
+//! `ops/bench files` and `ops/bench runs`: from a changed line on the operator's disk to masters
+//! and minions.
 //!
-//! **Invariants.** Times are those of whole command lines, start included, and medians. A time counts only if every master or
-//! minion then gave the new content.
+//! **Invariants.** Times are those of whole command lines, start included, and medians. A time
+//! counts only if every master or minion then gave the new content.
 
 use super::figure::{Aim, Figure, Side};
 use super::{Output, peer};
@@ -69,21 +70,31 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
     let testbed = Testbed::up(arguments).await?;
     let at_masters = testbed.median(|round| {
         let line = testbed.change("masters", round)?;
-        (0..MASTERS).try_for_each(|master| expect(&testbed.saltern(master, &["files", "show", CHANGED])?, &line, 1))
+        (0..MASTERS).try_for_each(|master| {
+            expect(&testbed.saltern(master, &["files", "show", CHANGED])?, &line, 1)
+        })
     })?;
     testbed.print(Figure::new("one_file_on_three_masters_s", at_masters, "s"), Some(2.0));
     testbed.print(Figure::new("unchanged_push_s", testbed.median(|_| testbed.push())?, "s"), None);
     let swarm = testbed.swarm().await?;
     let url = format!("salt://{CHANGED}");
     let mut line = String::new();
-    let read = |line: &str| expect(&testbed.run("web-*", &["cp.get_file_str", &url])?, line, arguments.minions);
+    let read = |line: &str| {
+        expect(&testbed.run("web-*", &["cp.get_file_str", &url])?, line, arguments.minions)
+    };
     let changed = testbed.median(|round| {
         line = testbed.change("minions", round)?;
         read(&line)
     })?;
-    testbed.print(Figure::new("one_file_on_minions_s", changed, "s").with_minions(arguments.minions), Some(10.0));
+    testbed.print(
+        Figure::new("one_file_on_minions_s", changed, "s").with_minions(arguments.minions),
+        Some(10.0),
+    );
     let unchanged = testbed.median(|_| read(&line))?;
-    testbed.print(Figure::new("unchanged_on_minions_s", unchanged, "s").with_minions(arguments.minions), None);
+    testbed.print(
+        Figure::new("unchanged_on_minions_s", unchanged, "s").with_minions(arguments.minions),
+        None,
+    );
     Ok(swarm.quit().await?)
 }
 
@@ -101,12 +112,17 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
         let last = testbed.path(&format!("swarm/roots/web-{}/line", arguments.minions));
         expect(&fs::read_to_string(last)?, &line, 1)
     })?;
-    testbed.print(Figure::new("one_line_applied_s", applied, "s").with_minions(arguments.minions), Some(10.0));
+    testbed.print(
+        Figure::new("one_line_applied_s", applied, "s").with_minions(arguments.minions),
+        Some(10.0),
+    );
     swarm.quit().await?;
-    testbed.print(Figure::new("pillar_of_60_templates_ms", testbed.pillar().await?, "ms"), Some(6.0));
+    testbed
+        .print(Figure::new("pillar_of_60_templates_ms", testbed.pillar().await?, "ms"), Some(6.0));
     if arguments.peers {
         testbed.print(
-            Figure::new("three_states_by_cli_ms", testbed.stock_salt()?, "ms").of_peer("salt", ours * 1e3),
+            Figure::new("three_states_by_cli_ms", testbed.stock_salt()?, "ms")
+                .of_peer("salt", ours * 1e3),
             None,
         );
     }
@@ -116,16 +132,33 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
 impl<'a> Testbed<'a> {
     async fn up(arguments: &'a Arguments) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
-        let master_extra = format!("connections_per_address_max: {}\n", 100 + arguments.minions * 4);
-        let plan = Plan { masters: MASTERS, minions: 1, dir: dir.path().into(), master_extra, ..Plan::default() };
+        let master_extra =
+            format!("connections_per_address_max: {}\n", 100 + arguments.minions * 4);
+        let plan = Plan {
+            masters: MASTERS,
+            minions: 1,
+            dir: dir.path().into(),
+            master_extra,
+            ..Plan::default()
+        };
         let testbed = Self { cluster: Cluster::bring_up(plan, &mut |_| {}).await?, dir, arguments };
         for at in 0..arguments.files {
-            testbed.write(&format!("salt/part-{}/file-{at}", at / PER_DIR), &format!("line {at}\n").repeat(40))?;
+            testbed.write(
+                &format!("salt/part-{}/file-{at}", at / PER_DIR),
+                &format!("line {at}\n").repeat(40),
+            )?;
         }
-        testbed.write("salt/line.sls", &format!("/line: {{file.managed: [source: 'salt://{CHANGED}']}}"))?;
+        testbed.write(
+            "salt/line.sls",
+            &format!("/line: {{file.managed: [source: 'salt://{CHANGED}']}}"),
+        )?;
         testbed.write_three("salt")?;
         testbed.print(
-            Figure::new(format!("first_push_{}_files_s", arguments.files), seconds(|| testbed.push())?, "s"),
+            Figure::new(
+                format!("first_push_{}_files_s", arguments.files),
+                seconds(|| testbed.push())?,
+                "s",
+            ),
             None,
         );
         Ok(testbed)
@@ -135,17 +168,21 @@ impl<'a> Testbed<'a> {
     fn write_three(&self, tree: &str) -> anyhow::Result<()> {
         let out = self.path("out").display().to_string();
         let sls = format!(
-            "bash: pkg.installed\n{out}: {{file.managed: [source: 'salt://three.jinja', template: jinja]}}\n\
+            "bash: pkg.installed\n\
+             {out}: {{file.managed: [source: 'salt://three.jinja', template: jinja]}}\n\
              touch {out}: {{cmd.run: [unless: test -e {out}]}}\n"
         );
         self.write(&format!("{tree}/three.sls"), &sls)?;
         self.write(&format!("{tree}/three.jinja"), "{{ grains.id }}\n")
     }
 
-    /// Milliseconds of a request for a pillar. Its templates are compiled already, and this route never takes a cached result.
+    /// Milliseconds of a request for a pillar. Its templates are compiled already, and this route
+    /// never takes a cached result.
     async fn pillar(&self) -> anyhow::Result<f64> {
         let names: Vec<String> = (0..60).map(|number| format!("app{number}")).collect();
-        names.iter().try_for_each(|name| self.write(&format!("pillar/{name}.sls"), PILLAR_TEMPLATE))?;
+        names
+            .iter()
+            .try_for_each(|name| self.write(&format!("pillar/{name}.sls"), PILLAR_TEMPLATE))?;
         self.write(
             "pillar/map.jinja",
             "{% set defaults = {'Linux': {'user': 'app'}, 'default': {'user': 'other'}} %}",
@@ -157,7 +194,9 @@ impl<'a> Testbed<'a> {
         let mut times = Vec::new();
         for _ in 0..101 {
             let began = clock.monotonic();
-            let view = client.get::<saltern_wire::pillar::PillarView>("/v1/minions/minion-1/pillar", "").await?;
+            let view = client
+                .get::<saltern_wire::pillar::PillarView>("/v1/minions/minion-1/pillar", "")
+                .await?;
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
             expect(&view.value.value.to_string(), "minion-1", names.len())?;
         }
@@ -167,8 +206,10 @@ impl<'a> Testbed<'a> {
     /// Milliseconds of stock Salt for the same states, from a tree that has nothing else.
     fn stock_salt(&self) -> anyhow::Result<f64> {
         self.write_three("stock/tree")?;
-        let output = peer::script("salt").arg(self.path("stock")).arg("1").stderr(Stdio::inherit()).output();
-        let output = output.context("ops/lab/bench/peers/salt: run this in the top directory of the clone")?;
+        let output =
+            peer::script("salt").arg(self.path("stock")).arg("1").stderr(Stdio::inherit()).output();
+        let output = output
+            .context("ops/lab/bench/peers/salt: run this in the top directory of the clone")?;
         let said = String::from_utf8(output.stdout)?;
         Ok(said.split(' ').nth(1).context("ops/lab/bench/peers/salt gave no figure")?.parse()?)
     }
@@ -195,7 +236,10 @@ impl<'a> Testbed<'a> {
     fn saltern(&self, master: usize, words: &[&str]) -> anyhow::Result<String> {
         let fleet = &self.cluster.fleet;
         let server = format!("unix://{}", fleet.masters[master].socket().display());
-        let output = Command::new(&fleet.binaries().cli).args(words).env("SALTERN_SERVER", server).output()?;
+        let output = Command::new(&fleet.binaries().cli)
+            .args(words)
+            .env("SALTERN_SERVER", server)
+            .output()?;
         let said = String::from_utf8([output.stderr, output.stdout].concat())?;
         ensure!(output.status.success(), "saltern {words:?}: {said:.2000}");
         Ok(said)
@@ -228,6 +272,9 @@ fn seconds(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
 }
 
 fn expect(said: &str, part: &str, times: usize) -> anyhow::Result<()> {
-    ensure!(said.matches(part).count() == times, "{part:?} is not there {times} times: {said:.2000}");
+    ensure!(
+        said.matches(part).count() == times,
+        "{part:?} is not there {times} times: {said:.2000}"
+    );
     Ok(())
 }

@@ -1,7 +1,9 @@
-//! `ops/bench states`: a run with nothing to change, the rendering of many SLS, and a minion's memory after a run.
+//! `ops/bench states`: a run with nothing to change, the rendering of many SLS, and a minion's
+//! memory after a run.
 //!
-//! **Invariants.** Times are those of whole `salt-call` processes, start included. A time counts only if the run gave all its
-//! states and changed none. Only a temporary directory is written to: the packages that are asked for are installed already.
+//! **Invariants.** Times are those of whole `salt-call` processes, start included. A time counts
+//! only if the run gave all its states and changed none. Only a temporary directory is written to:
+//! the packages that are asked for are installed already.
 
 use super::Output;
 use super::figure::{Aim, Figure, Side};
@@ -73,16 +75,28 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     put("states_200_unchanged_ms", ours * 1e3, "ms", None);
     if arguments.peers {
         let theirs = unchanged_run(stock_salt_call(dir)?)?;
-        Figure::new("states_200_unchanged_ms", theirs * 1e3, "ms").of_peer("salt", ours * 1e3).print(arguments.output);
+        Figure::new("states_200_unchanged_ms", theirs * 1e3, "ms")
+            .of_peer("salt", ours * 1e3)
+            .print(arguments.output);
         put("states_200_times_faster", theirs / ours, "x", Some((Side::AtLeast, 30.0)));
     }
     let (seconds, names) = timed(salt_call(dir)?.arg("state.show_states"))?;
     ensure!(names.as_array().map(Vec::len) == Some(SLS), "not all SLS were compiled: {names}");
     put("compile_1000_generated_sls_s", seconds, "s", Some((Side::AtMost, 5.0)));
     if let Some(formulas) = &arguments.formulas {
-        put("compile_1000_formula_sls_s", compile_formulas(dir, formulas)?, "s", Some((Side::AtMost, 5.0)));
+        put(
+            "compile_1000_formula_sls_s",
+            compile_formulas(dir, formulas)?,
+            "s",
+            Some((Side::AtMost, 5.0)),
+        );
     }
-    put("minion_after_run_pss_mib", memory_after_run(dir, roots).await?, "MiB", Some((Side::AtMost, 20.0)));
+    put(
+        "minion_after_run_pss_mib",
+        memory_after_run(dir, roots).await?,
+        "MiB",
+        Some((Side::AtMost, 20.0)),
+    );
     Ok(())
 }
 
@@ -90,15 +104,25 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 fn lay_out(dir: &Path) -> anyhow::Result<String> {
     let tree = dir.join("salt");
     let shown = dir.display();
-    let listed =
-        Command::new("dpkg-query").args(["-Wf", "${db:Status-Abbrev}${Package}\n"]).output().context("dpkg-query")?;
+    let listed = Command::new("dpkg-query")
+        .args(["-Wf", "${db:Status-Abbrev}${Package}\n"])
+        .output()
+        .context("dpkg-query")?;
     let listed = String::from_utf8(listed.stdout)?;
-    let states =
-        listed.lines().filter_map(|line| line.strip_prefix("ii ")).cycle().enumerate().flat_map(|(at, package)| {
+    let states = listed
+        .lines()
+        .filter_map(|line| line.strip_prefix("ii "))
+        .cycle()
+        .enumerate()
+        .flat_map(|(at, package)| {
             [
-                format!("{shown}/file-{at}: {{file.managed: [contents: line {at}, mode: '0644']}}\n"),
+                format!(
+                    "{shown}/file-{at}: {{file.managed: [contents: line {at}, mode: '0644']}}\n"
+                ),
                 format!("package-{at}: {{pkg.installed: [name: {package}]}}\n"),
-                format!("touch {shown}/mark-{at}: {{cmd.run: [unless: test -e {shown}/mark-{at}]}}\n"),
+                format!(
+                    "touch {shown}/mark-{at}: {{cmd.run: [unless: test -e {shown}/mark-{at}]}}\n"
+                ),
             ]
         });
     fs::create_dir_all(tree.join("parts"))?;
@@ -106,8 +130,11 @@ fn lay_out(dir: &Path) -> anyhow::Result<String> {
     fs::write(tree.join("top.sls"), "base: {'*': [parts.*]}")?;
     fs::write(tree.join("map.jinja"), MAP)?;
     (0..SLS).try_for_each(|at| fs::write(tree.join(format!("parts/app{at}.sls")), PART))?;
-    let roots =
-        format!("file_client: local\nfile_roots: {{base: [{shown}/salt]}}\npillar_roots: {{base: [{shown}/pillar]}}\n");
+    let roots = format!(
+        "file_client: local\n\
+         file_roots: {{base: [{shown}/salt]}}\n\
+         pillar_roots: {{base: [{shown}/pillar]}}\n"
+    );
     fs::write(dir.join("minion.yaml"), format!("{roots}id: bench\ndata_dir: {shown}/data\n"))?;
     fs::write(dir.join("minion"), format!("{roots}id: bench\nroot_dir: {shown}/stock\n"))?;
     Ok(roots)
@@ -115,14 +142,22 @@ fn lay_out(dir: &Path) -> anyhow::Result<String> {
 
 fn salt_call(dir: &Path) -> anyhow::Result<Command> {
     let mut command = Command::new(Binaries::find()?.cli);
-    command.arg0("salt-call").env("SALTERN_MINION_CONFIG", dir.join("minion.yaml")).args(["--local", "--out=json"]);
+    command
+        .arg0("salt-call")
+        .env("SALTERN_MINION_CONFIG", dir.join("minion.yaml"))
+        .args(["--local", "--out=json"]);
     Ok(command)
 }
 
 fn stock_salt_call(dir: &Path) -> anyhow::Result<Command> {
-    let setup = Command::new("jepsen/salt/setup").stderr(Stdio::inherit()).output().context("jepsen/salt/setup")?;
+    let setup = Command::new("jepsen/salt/setup")
+        .stderr(Stdio::inherit())
+        .output()
+        .context("jepsen/salt/setup")?;
     ensure!(setup.status.success(), "stock Salt could not be installed");
-    let mut command = Command::new(Path::new(String::from_utf8(setup.stdout)?.trim()).with_file_name("salt-call"));
+    let mut command = Command::new(
+        Path::new(String::from_utf8(setup.stdout)?.trim()).with_file_name("salt-call"),
+    );
     command.arg("-c").arg(dir).args(["--local", "--out=json"]);
     Ok(command)
 }
@@ -143,7 +178,8 @@ fn timed(command: &mut Command) -> anyhow::Result<(f64, Value)> {
 
 fn check_unchanged(run: &Value) -> anyhow::Result<()> {
     let states = run.as_object().into_iter().flat_map(|states| states.values());
-    let unchanged = states.filter(|state| state["result"] == true && state["changes"] == json!({})).count();
+    let unchanged =
+        states.filter(|state| state["result"] == true && state["changes"] == json!({})).count();
     ensure!(unchanged == STATES, "only {unchanged} of {STATES} states were found as wanted");
     Ok(())
 }
@@ -151,27 +187,32 @@ fn check_unchanged(run: &Value) -> anyhow::Result<()> {
 /// The median seconds of a run, after one that makes the files and warms the caches.
 fn unchanged_run(mut command: Command) -> anyhow::Result<f64> {
     timed(command.args(["state.apply", "unchanged"]))?;
-    let rounds =
-        (0..ROUNDS).map(|_| timed(&mut command).and_then(|(seconds, run)| check_unchanged(&run).map(|()| seconds)));
+    let rounds = (0..ROUNDS).map(|_| {
+        timed(&mut command).and_then(|(seconds, run)| check_unchanged(&run).map(|()| seconds))
+    });
     let mut rounds = rounds.collect::<anyhow::Result<Vec<f64>>>()?;
     rounds.sort_by(f64::total_cmp);
     Ok(rounds[ROUNDS / 2])
 }
 
-/// Seconds for [`SLS`] files of formulas: all formulas as one run, in new processes until so many files have given states.
+/// Seconds for [`SLS`] files of formulas: all formulas as one run, in new processes until so many
+/// files have given states.
 fn compile_formulas(dir: &Path, formulas: &Path) -> anyhow::Result<f64> {
     let mut command = salt_call(dir)?;
     let mut names = Vec::new();
-    for formula in fs::read_dir(formulas)?.flatten().filter(|entry| entry.path().join("FORMULA").exists()) {
-        let main = fs::read_dir(formula.path())?.flatten().find(|child| child.path().join("init.sls").exists());
+    for formula in
+        fs::read_dir(formulas)?.flatten().filter(|entry| entry.path().join("FORMULA").exists())
+    {
+        let main = fs::read_dir(formula.path())?
+            .flatten()
+            .find(|child| child.path().join("init.sls").exists());
         names.extend(main.map(|main| main.file_name().to_string_lossy().into_owned()));
         command.arg("--file-root").arg(formula.path());
     }
     let (_, low) = timed(command.args(["state.show_low_sls", &names.join(",")]))?;
-    let files =
-        low.as_array().into_iter().flatten().flat_map(|state| {
-            state["__sls_included_from__"].as_array().into_iter().flatten().chain([&state["__sls__"]])
-        });
+    let files = low.as_array().into_iter().flatten().flat_map(|state| {
+        state["__sls_included_from__"].as_array().into_iter().flatten().chain([&state["__sls__"]])
+    });
     let count = files.map(Value::as_str).collect::<BTreeSet<_>>().len();
     ensure!(count > 0, "{} holds no formula with states", formulas.display());
     (0..SLS.div_ceil(count)).map(|_| Ok(timed(&mut command)?.0)).sum()
@@ -179,7 +220,13 @@ fn compile_formulas(dir: &Path, formulas: &Path) -> anyhow::Result<f64> {
 
 /// MiB of a minion that has had the run as a job from its master.
 async fn memory_after_run(dir: &Path, roots: String) -> anyhow::Result<f64> {
-    let plan = Plan { masters: 1, minions: 1, dir: dir.join("fleet"), minion_extra: roots, ..Plan::default() };
+    let plan = Plan {
+        masters: 1,
+        minions: 1,
+        dir: dir.join("fleet"),
+        minion_extra: roots,
+        ..Plan::default()
+    };
     let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
     let job = jobs::for_all("state.apply", &["unchanged".into()]);
     let view = jobs::run(&mut cluster.client(0), &job, Duration::from_secs(120)).await?;

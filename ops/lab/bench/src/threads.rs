@@ -1,4 +1,5 @@
-//! What the threads of a process have used, as the kernel's scheduler counts it (`/proc/PID/task/TID/schedstat`).
+//! What the threads of a process have used, as the kernel's scheduler counts it
+//! (`/proc/PID/task/TID/schedstat`).
 
 use procfs::process::{Process, Task};
 use std::collections::BTreeMap;

@@ -21,12 +21,17 @@ const SUBMITTERS: usize = 8;
 
 /// Proportional set sizes of idle processes: the median minion and the largest master.
 pub fn memory(cluster: &Cluster) -> Vec<Figure> {
-    let of_minions = cluster.fleet.minions.iter().filter_map(|minion| minion.process.as_ref()?.memory_kib());
-    let of_masters = cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref()?.memory_kib());
+    let of_minions =
+        cluster.fleet.minions.iter().filter_map(|minion| minion.process.as_ref()?.memory_kib());
+    let of_masters =
+        cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref()?.memory_kib());
     let mib = |kib: u64| kib as f64 / 1024.0;
     let minion = percentile(of_minions.map(mib).collect(), 50);
     let master = percentile(of_masters.map(mib).collect(), 100);
-    vec![Figure::new("minion_idle_pss_mib", minion, "MiB"), Figure::new("master_idle_pss_mib", master, "MiB")]
+    vec![
+        Figure::new("minion_idle_pss_mib", minion, "MiB"),
+        Figure::new("master_idle_pss_mib", master, "MiB"),
+    ]
 }
 
 /// Wall time of `saltern run '*' test.ping`, process start included.
@@ -48,7 +53,10 @@ pub async fn ping_by_cli(cluster: &Cluster, clock: &impl Clock) -> anyhow::Resul
 }
 
 /// Returns per second that are committed while many `test.ping` jobs run at once on all minions.
-pub async fn returns_per_second(cluster: &Cluster, clock: &(impl Clock + Clone)) -> anyhow::Result<Figure> {
+pub async fn returns_per_second(
+    cluster: &Cluster,
+    clock: &(impl Clock + Clone),
+) -> anyhow::Result<Figure> {
     let started = clock.monotonic();
     let mut submitters = tokio::task::JoinSet::new();
     for number in 0..SUBMITTERS {
@@ -73,6 +81,9 @@ pub async fn returns_per_second(cluster: &Cluster, clock: &(impl Clock + Clone))
         returned += view.returns.len();
     }
     let took = clock.monotonic().saturating_sub(started).as_secs_f64();
-    let rate = (returned as f64 / took).is_finite().then_some(returned as f64 / took).context("it took some time")?;
+    let rate = (returned as f64 / took)
+        .is_finite()
+        .then_some(returned as f64 / took)
+        .context("it took some time")?;
     Ok(Figure::new(format!("returns_committed_{MINIONS}_minions_per_s"), rate, "returns/s"))
 }

@@ -1,7 +1,9 @@
-//! A burst of jobs whose starts are counted on the disk, and whose returns are compared with what was due.
+//! A burst of jobs whose starts are counted on the disk, and whose returns are compared with what
+//! was due.
 //!
-//! Each start of a job on a minion makes one file whose name holds the job's number and the minion's id. How often something
-//! ran is therefore known from the disk, whatever masters and minions report.
+//! Each start of a job on a minion makes one file whose name holds the job's number and the
+//! minion's id. How often something ran is therefore known from the disk, whatever masters and
+//! minions report.
 
 use crate::fleet::jobs;
 use crate::fleet::process::MEMBER_VARIABLE;
@@ -43,12 +45,16 @@ pub struct Tally {
 impl Tally {
     /// Whether everything that was due is there, once.
     pub fn is_exact(&self) -> bool {
-        self.lost.is_empty() && self.doubled.is_empty() && self.open == 0 && self.returned == self.targeted
+        self.lost.is_empty()
+            && self.doubled.is_empty()
+            && self.open == 0
+            && self.returned == self.targeted
     }
 
     /// Whether two masters hold the same returns.
     pub fn agrees_with(&self, other: &Self) -> bool {
-        let returns = |tally: &Self| tally.views.iter().map(|view| view.returns.clone()).collect::<Vec<_>>();
+        let returns =
+            |tally: &Self| tally.views.iter().map(|view| view.returns.clone()).collect::<Vec<_>>();
         returns(self) == returns(other)
     }
 }
@@ -66,10 +72,15 @@ impl Burst {
     }
 
     /// Submits the next job for the minions that match the glob `target`.
-    pub async fn submit_for(&mut self, client: &mut Client, target: &str) -> Result<(), ClientError> {
+    pub async fn submit_for(
+        &mut self,
+        client: &mut Client,
+        target: &str,
+    ) -> Result<(), ClientError> {
         let number = self.submitted.len();
         let script = format!(
-            "mktemp -p '{}' job-{number}.${MEMBER_VARIABLE}.XXXXXX >/dev/null && sleep {} && echo done {number}",
+            "mktemp -p '{}' job-{number}.${MEMBER_VARIABLE}.XXXXXX >/dev/null && sleep {} && \
+             echo done {number}",
             self.dir.display(),
             self.seconds
         );
@@ -79,7 +90,8 @@ impl Burst {
         Ok(())
     }
 
-    /// Waits until every target is settled, as the client's master sees it, at most `within` for all jobs together.
+    /// Waits until every target is settled, as the client's master sees it, at most `within` for
+    /// all jobs together.
     pub async fn settle(&self, client: &mut Client, within: Duration) -> Result<(), ClientError> {
         let all = async {
             for submitted in &self.submitted {
@@ -98,7 +110,11 @@ impl Burst {
             returned: 0,
             interrupted: 0,
             lost: Vec::new(),
-            doubled: starts.into_iter().filter(|(_, count)| *count > 1).map(|(start, _)| start).collect(),
+            doubled: starts
+                .into_iter()
+                .filter(|(_, count)| *count > 1)
+                .map(|(start, _)| start)
+                .collect(),
             open: 0,
             views: Vec::new(),
         };
@@ -107,12 +123,16 @@ impl Burst {
             tally.targeted += submitted.targeted.len();
             tally.returned += view.returns.len();
             tally.open += usize::from(view.summary.state == JobState::Open);
-            let interrupted =
-                |returned: &&saltern_wire::api::ReturnView| returned.state == saltern_wire::job::Progress::Interrupted;
+            let interrupted = |returned: &&saltern_wire::api::ReturnView| {
+                returned.state == saltern_wire::job::Progress::Interrupted
+            };
             tally.interrupted += view.returns.values().filter(interrupted).count();
-            for minion in submitted.targeted.iter().filter(|minion| !view.returns.contains_key(*minion)) {
+            for minion in
+                submitted.targeted.iter().filter(|minion| !view.returns.contains_key(*minion))
+            {
                 let reason = view.missing.iter().find(|missing| missing.minion == *minion);
-                let reason = reason.map_or_else(|| "no reason is given".into(), |missing| missing.reason.clone());
+                let reason = reason
+                    .map_or_else(|| "no reason is given".into(), |missing| missing.reason.clone());
                 tally.lost.push((number, minion.clone(), reason));
             }
             tally.views.push(view);
@@ -126,7 +146,9 @@ impl Burst {
         for entry in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let mut parts = name.strip_prefix("job-").unwrap_or_default().split('.');
-            let (Some(Ok(number)), Some(minion)) = (parts.next().map(str::parse::<usize>), parts.next()) else {
+            let (Some(Ok(number)), Some(minion)) =
+                (parts.next().map(str::parse::<usize>), parts.next())
+            else {
                 continue;
             };
             *starts.entry((number, minion.to_owned())).or_insert(0) += 1;
@@ -143,9 +165,13 @@ mod tests {
     fn starts_are_read_from_the_disk() {
         let dir = tempfile::tempdir().expect("a directory");
         let burst = Burst::new(dir.path(), 0.1).expect("it can be made");
-        for name in
-            ["job-0.minion-1.aaaaaa", "job-0.minion-2.bbbbbb", "job-7.minion-1.cccccc", "job-7.minion-1.dddddd", "x"]
-        {
+        for name in [
+            "job-0.minion-1.aaaaaa",
+            "job-0.minion-2.bbbbbb",
+            "job-7.minion-1.cccccc",
+            "job-7.minion-1.dddddd",
+            "x",
+        ] {
             std::fs::write(dir.path().join(name), "").expect("a mark");
         }
         let starts = burst.starts();

@@ -39,7 +39,11 @@ pub async fn look_up(client: &mut Client, jid: JobId) -> Result<JobView, ClientE
 }
 
 /// Waits until every target is settled, at most `within`; gives what is there then.
-pub async fn wait(client: &mut Client, jid: JobId, within: Duration) -> Result<JobView, ClientError> {
+pub async fn wait(
+    client: &mut Client,
+    jid: JobId,
+    within: Duration,
+) -> Result<JobView, ClientError> {
     let look = async {
         loop {
             match look_up(client, jid).await {
@@ -54,7 +58,11 @@ pub async fn wait(client: &mut Client, jid: JobId, within: Duration) -> Result<J
 }
 
 /// Submits a job and waits until every target is settled, at most `within`.
-pub async fn run(client: &mut Client, job: &Submit, within: Duration) -> Result<JobView, ClientError> {
+pub async fn run(
+    client: &mut Client,
+    job: &Submit,
+    within: Duration,
+) -> Result<JobView, ClientError> {
     let submitted = submit(client, job).await?;
     wait(client, submitted.jid, within).await
 }

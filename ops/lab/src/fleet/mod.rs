@@ -1,17 +1,21 @@
-//! A whole cluster of real processes on loopback, in one directory: for the demo, for benchmarks and for tests.
+//! A whole cluster of real processes on loopback, in one directory: for the demo, for benchmarks
+//! and for tests.
 //!
 //! ```text
 //!   directory/master-1/{master.yaml, data/, master.sock, log}     127.A.B.1:4505 4506 4510 4511
 //!   directory/minion-1/{minion.yaml, data/, log}
 //! ```
 //!
-//! Every member has an environment of its own ([`Master::environment`], [`Minion::environment`]), which its next start takes.
+//! Every member has an environment of its own ([`Master::environment`], [`Minion::environment`]),
+//! which its next start takes.
 //!
-//! Every process belongs to the [`Fleet`] that started it and is killed when it is dropped. Each master has an address of its
-//! own out of 127.0.0.0/8, so that any of them can be reached, cut off and named separately. Masters in regions that are far
-//! from each other ([`Plan::distances`]) speak through a relay of the fleet.
+//! Every process belongs to the [`Fleet`] that started it and is killed when it is dropped. Each
+//! master has an address of its own out of 127.0.0.0/8, so that any of them can be reached, cut off
+//! and named separately. Masters in regions that are far from each other ([`Plan::distances`])
+//! speak through a relay of the fleet.
 //!
-//! **It refuses** to know what the processes do: it writes their configuration, starts, kills, freezes and restarts them.
+//! **It refuses** to know what the processes do: it writes their configuration, starts, kills,
+//! freezes and restarts them.
 
 pub mod binaries;
 pub mod bring_up;
@@ -62,12 +66,13 @@ pub struct Plan {
     pub master_data_bytes_max: Option<u64>,
     /// Lines for every minion's configuration.
     pub minion_extra: String,
-    /// Environment variables of every member; [`DIR_PLACEHOLDER`] in a value becomes the member's directory.
+    /// Environment variables of every member; [`DIR_PLACEHOLDER`] in a value becomes the member's
+    /// directory.
     pub environment: Environment,
     /// What the members run; what stands beside this program if it is not said.
     pub programs: Option<Binaries>,
-    /// The masters' addresses, in the order of their numbers, where they are on hosts of their own; addresses of loopback that
-    /// no other process uses if it is empty.
+    /// The masters' addresses, in the order of their numbers, where they are on hosts of their own;
+    /// addresses of loopback that no other process uses if it is empty.
     pub addresses: Vec<Ipv4Addr>,
 }
 
@@ -75,7 +80,9 @@ impl Plan {
     /// The environment that a member in `dir` begins with.
     fn environment_of(&self, dir: &Path) -> Environment {
         let dir = dir.display().to_string();
-        let own = |(name, value): (&String, &String)| (name.clone(), value.replace(DIR_PLACEHOLDER, &dir));
+        let own = |(name, value): (&String, &String)| {
+            (name.clone(), value.replace(DIR_PLACEHOLDER, &dir))
+        };
         self.environment.iter().map(own).collect()
     }
 }
@@ -184,14 +191,23 @@ impl Fleet {
         let binaries = plan.programs.clone().map_or_else(Binaries::find, Ok)?;
         let network = ports::network_of(std::process::id(), FLEETS.fetch_add(1, Ordering::Relaxed));
         // On hosts of their own the usual ports are free.
-        let ports = if plan.addresses.is_empty() { Ports::pick(network, plan.masters)? } else { Ports::usual() };
-        let regions = if plan.regions.is_empty() { vec![REGION.to_owned()] } else { plan.regions.clone() };
+        let ports = if plan.addresses.is_empty() {
+            Ports::pick(network, plan.masters)?
+        } else {
+            Ports::usual()
+        };
+        let regions =
+            if plan.regions.is_empty() { vec![REGION.to_owned()] } else { plan.regions.clone() };
         let masters = (1..=plan.masters).map(|number| {
             let name = format!("master-{number}");
             let dir = plan.dir.join(&name);
             let region = regions[(number - 1) % regions.len()].clone();
             let environment = plan.environment_of(&dir);
-            let address = plan.addresses.get(number - 1).copied().unwrap_or_else(|| ports::host_of(network, number));
+            let address = plan
+                .addresses
+                .get(number - 1)
+                .copied()
+                .unwrap_or_else(|| ports::host_of(network, number));
             Master { name, address, dir, region, environment, process: None }
         });
         let minions = (1..=plan.minions).map(|number| {
@@ -208,7 +224,8 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Puts a relay before every master's port for other masters, if the plan says how far they are from each other.
+    /// Puts a relay before every master's port for other masters, if the plan says how far they are
+    /// from each other.
     fn start_relay(&self) -> Result<Option<Relay>, FleetError> {
         let Some(distances) = self.plan.distances.clone() else { return Ok(None) };
         let sites = self.masters.iter().map(|master| Site {
@@ -222,13 +239,28 @@ impl Fleet {
 
     fn write_masters(&self) -> Result<(), FleetError> {
         // Masters that choose their profile restart when a busy machine makes them seem far apart.
-        let are_near = self.relay.is_none() && self.masters.iter().all(|master| master.address.is_loopback());
-        let profile = if are_near && !self.plan.master_extra.contains("profile:") { "profile: lan\n" } else { "" };
+        let are_near =
+            self.relay.is_none() && self.masters.iter().all(|master| master.address.is_loopback());
+        let profile = if are_near && !self.plan.master_extra.contains("profile:") {
+            "profile: lan\n"
+        } else {
+            ""
+        };
         for master in &self.masters {
             make_dir(&master.dir)?;
             let text = format!(
-                "id: {}\ninterface: {}\npublish_port: {}\nret_port: {}\nmesh_port: {}\napi_port: {}\ndata_dir: {}\n\
-                 socket: {}\nregion: {}\nzone: {}\nmesh_advertise: {}\n{profile}{}",
+                "id: {}\n\
+                 interface: {}\n\
+                 publish_port: {}\n\
+                 ret_port: {}\n\
+                 mesh_port: {}\n\
+                 api_port: {}\n\
+                 data_dir: {}\n\
+                 socket: {}\n\
+                 region: {}\n\
+                 zone: {}\n\
+                 mesh_advertise: {}\n\
+                 {profile}{}",
                 master.name,
                 master.address,
                 self.ports.publish,
@@ -239,7 +271,11 @@ impl Fleet {
                 master.socket().display(),
                 master.region,
                 master.name,
-                if self.relay.is_some() { ports::relayed_of(master.address) } else { master.address },
+                if self.relay.is_some() {
+                    ports::relayed_of(master.address)
+                } else {
+                    master.address
+                },
                 self.plan.master_extra,
             );
             write(&master.config(), &text)?;
@@ -254,7 +290,8 @@ impl Fleet {
         let config = ["init".into(), "-c".into(), master.config().display().to_string()];
         let arguments: Vec<String> = config.into_iter().chain(self.root_key()).collect();
         let said = process::run(&self.binaries.master, &arguments, "")?;
-        let digits = |word: &&str| word.len() == 64 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let digits =
+            |word: &&str| word.len() == 64 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
         let fingerprint = said.split_whitespace().find(digits);
         fingerprint.map(str::to_owned).ok_or_else(|| {
             let cause = format!("`saltern-master init` named no CA fingerprint; it said: {said}");
@@ -262,10 +299,16 @@ impl Fleet {
         })
     }
 
-    /// The root key that `init` writes, with its passphrase, as commands of `saltern-master` take it.
+    /// The root key that `init` writes, with its passphrase, as commands of `saltern-master` take
+    /// it.
     pub fn root_key(&self) -> [String; 4] {
         let file = self.plan.dir.join("root.key").display().to_string();
-        ["--root-key".into(), file, "--passphrase-file".into(), self.passphrase_file().display().to_string()]
+        [
+            "--root-key".into(),
+            file,
+            "--passphrase-file".into(),
+            self.passphrase_file().display().to_string(),
+        ]
     }
 
     fn passphrase_file(&self) -> PathBuf {
@@ -286,16 +329,19 @@ impl Fleet {
         let mut arguments = vec!["run".into(), "-c".into(), master.config().display().to_string()];
         let mut program = self.binaries.master.as_path();
         if let Some(bytes) = self.plan.master_data_bytes_max {
-            // The limit has to hold from the start: it does not cover what the allocator has reserved before.
+            // The limit has to hold from the start: it does not cover what the allocator has
+            // reserved before.
             arguments.splice(0..0, [format!("--data={bytes}"), program.display().to_string()]);
             program = Path::new("prlimit");
         }
-        let process = Process::start(&master.name, program, &arguments, &master.dir, &master.environment)?;
+        let process =
+            Process::start(&master.name, program, &arguments, &master.dir, &master.environment)?;
         master.process = Some(process);
         Ok(())
     }
 
-    /// Writes a minion's configuration: every master in an order that starts at another one for each minion.
+    /// Writes a minion's configuration: every master in an order that starts at another one for
+    /// each minion.
     pub fn write_minion(&self, number: usize, ca_fingerprint: &str) -> Result<(), FleetError> {
         let minion = &self.minions[number];
         make_dir(&minion.dir)?;
@@ -305,8 +351,12 @@ impl Fleet {
             let _ = writeln!(text, "  - {}:{}", master.address, self.ports.session);
         }
         let data = minion.data();
-        let _ =
-            write!(text, "ca_fingerprint: {ca_fingerprint}\ndata_dir: {}\n{}", data.display(), self.plan.minion_extra);
+        let _ = write!(
+            text,
+            "ca_fingerprint: {ca_fingerprint}\ndata_dir: {}\n{}",
+            data.display(),
+            self.plan.minion_extra
+        );
         write(&minion.config(), &text)
     }
 
@@ -315,15 +365,19 @@ impl Fleet {
         let minion = &mut self.minions[number];
         let arguments = ["run".into(), "-c".into(), minion.config().display().to_string()];
         let program = &self.binaries.minion;
-        let process = Process::start(&minion.id, program, &arguments, &minion.dir, &minion.environment)?;
+        let process =
+            Process::start(&minion.id, program, &arguments, &minion.dir, &minion.environment)?;
         minion.process = Some(process);
         Ok(())
     }
 
     /// The operator's command line that reaches every master of this fleet, for people.
     pub fn server_list(&self) -> String {
-        let sockets: Vec<String> =
-            self.masters.iter().map(|master| format!("unix://{}", master.socket().display())).collect();
+        let sockets: Vec<String> = self
+            .masters
+            .iter()
+            .map(|master| format!("unix://{}", master.socket().display()))
+            .collect();
         sockets.join(",")
     }
 

@@ -17,7 +17,8 @@ pub struct Ports {
     pub api: u16,
 }
 
-/// First ports of the sets that are tried: the defaults, then three more, should something listen on every address.
+/// First ports of the sets that are tried: the defaults, then three more, should something listen
+/// on every address.
 const BASES: [u16; 4] = [4505, 14_505, 24_505, 30_505];
 
 impl Ports {
@@ -44,8 +45,8 @@ impl Ports {
     }
 }
 
-/// The two middle numbers of a fleet's addresses. Two fleets at one time get different ones: their processes' ids differ, or
-/// the numbers of the fleets within their process.
+/// The two middle numbers of a fleet's addresses. Two fleets at one time get different ones: their
+/// processes' ids differ, or the numbers of the fleets within their process.
 pub fn network_of(process: u32, fleet: u32) -> [u8; 2] {
     // A prime stride: the next fleet of this process is far from the first one of the next process.
     let [_, _, high, low] = process.wrapping_add(fleet.wrapping_mul(7919)).to_be_bytes();
@@ -72,7 +73,8 @@ mod tests {
 
     #[test]
     fn fleets_of_one_process_have_addresses_of_their_own() {
-        let networks: std::collections::BTreeSet<[u8; 2]> = (0..64).map(|fleet| network_of(4711, fleet)).collect();
+        let networks: std::collections::BTreeSet<[u8; 2]> =
+            (0..64).map(|fleet| network_of(4711, fleet)).collect();
         assert_eq!(networks.len(), 64);
     }
 

@@ -9,10 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-/// Environment variable in which every process of a fleet finds its own name, and hands it on to what it starts.
+/// Environment variable in which every process of a fleet finds its own name, and hands it on to
+/// what it starts.
 pub const MEMBER_VARIABLE: &str = "SALTERN_FLEET_MEMBER";
 
-/// Environment variable with the directory of the process that started it, so that what a process left behind can be found.
+/// Environment variable with the directory of the process that started it, so that what a process
+/// left behind can be found.
 pub const DIR_VARIABLE: &str = "SALTERN_FLEET_DIR";
 
 /// Bytes of a log's end that an error shows.
@@ -64,7 +66,8 @@ pub struct Ending {
 }
 
 impl Process {
-    /// Starts `program` with `environment` beside what this process has; what it prints is appended to `directory/log`.
+    /// Starts `program` with `environment` beside what this process has; what it prints is appended
+    /// to `directory/log`.
     pub fn start(
         name: &str,
         program: &Path,
@@ -78,13 +81,20 @@ impl Process {
             let log_from = out.metadata()?.len();
             let err = out.try_clone()?;
             let mut command = Command::new(program);
-            command.args(arguments).envs(environment).env(MEMBER_VARIABLE, name).env(DIR_VARIABLE, dir);
+            command
+                .args(arguments)
+                .envs(environment)
+                .env(MEMBER_VARIABLE, name)
+                .env(DIR_VARIABLE, dir);
             command.env("SALTERN_PASS_ENVIRONMENT", format!("{MEMBER_VARIABLE},{DIR_VARIABLE}"));
             let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn()?;
             Ok((child, log_from))
         };
-        let (child, log_from) =
-            start().map_err(|source| ProcessError::Start { name: name.into(), program: program.into(), source })?;
+        let (child, log_from) = start().map_err(|source| ProcessError::Start {
+            name: name.into(),
+            program: program.into(),
+            source,
+        })?;
         Ok(Self { name: name.into(), child, log, log_from })
     }
 
@@ -121,8 +131,9 @@ impl Process {
         self.signal(Signal::STOP);
     }
 
-    /// Stops its execution and waits until no thread of it runs any code of its own: each is stopped, or in a call to the
-    /// kernel that does not return before the process goes on. `false` if that does not come.
+    /// Stops its execution and waits until no thread of it runs any code of its own: each is
+    /// stopped, or in a call to the kernel that does not return before the process goes on. `false`
+    /// if that does not come.
     pub async fn freeze_whole(&self, within: Duration) -> bool {
         self.freeze();
         let frozen = async {
@@ -156,7 +167,12 @@ impl Process {
     /// If it has ended by itself: a sentence with its exit status and the end of its log.
     pub fn ended(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok().flatten()?;
-        Some(format!("{} ended ({status}); the end of {}:\n{}", self.name, self.log.display(), tail(&self.log)))
+        Some(format!(
+            "{} ended ({status}); the end of {}:\n{}",
+            self.name,
+            self.log.display(),
+            tail(&self.log)
+        ))
     }
 
     /// How it ended, if it has ended: by itself, or by a signal from outside.
@@ -178,7 +194,8 @@ impl Process {
         tokio::time::timeout(within, ended).await.ok()
     }
 
-    /// What it and the processes that it started wrote in this life. Text that is not UTF-8 is shown with replacements.
+    /// What it and the processes that it started wrote in this life. Text that is not UTF-8 is
+    /// shown with replacements.
     pub fn said(&self) -> String {
         let mut bytes = Vec::new();
         let read = File::open(&self.log).and_then(|mut log| {
@@ -220,8 +237,8 @@ fn tail(path: &Path) -> String {
     String::from_utf8_lossy(&bytes[start..]).into_owned()
 }
 
-/// Kills whatever still runs for the member in `dir`: the process itself, its jobs and their supervisors. Gives how many
-/// processes that were.
+/// Kills whatever still runs for the member in `dir`: the process itself, its jobs and their
+/// supervisors. Gives how many processes that were.
 pub fn kill_all_of(dir: &Path) -> usize {
     let Ok(processes) = procfs::process::all_processes() else { return 0 };
 
@@ -240,19 +257,19 @@ pub fn kill_all_of(dir: &Path) -> usize {
 
 /// Runs `program` to its end, with `input` on its standard input, and returns what it printed.
 pub fn run(program: &Path, arguments: &[String], input: &str) -> Result<String, ProcessError> {
-    let name = program.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let name =
+        program.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let streams = |command: &mut Command| {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
             // One that reads nothing has ended by now, and its status says why.
             let _ = stdin.write_all(input.as_bytes());
         }
         child.wait_with_output()
     };
-    let output = streams(Command::new(program).args(arguments)).map_err(|source| ProcessError::Start {
-        name: name.clone(),
-        program: program.into(),
-        source,
+    let output = streams(Command::new(program).args(arguments)).map_err(|source| {
+        ProcessError::Start { name: name.clone(), program: program.into(), source }
     })?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {

@@ -1,7 +1,8 @@
 //! A swarm beside a cluster: `saltern-swarm`, started, told what to do, and listened to.
 //!
-//! **Invariants.** Its processes end with their owner. What it says is kept here as it says it: every event, and one answer for
-//! each order. Figures are asked for anew each time: old ones would show a condition that is over as met.
+//! **Invariants.** Its processes end with their owner. What it says is kept here as it says it:
+//! every event, and one answer for each order. Figures are asked for anew each time: old ones would
+//! show a condition that is over as met.
 
 use super::bring_up::Cluster;
 use super::process::{DIR_VARIABLE, MEMBER_VARIABLE};
@@ -96,9 +97,23 @@ impl Swarm {
         let log = File::options().create(true).append(true).open(wanted.dir.join("log"))?;
         let mut command = Command::new(&wanted.program);
         command.args(["--events", "--every", "60", "-c"]).arg(&config);
-        command.args(["--count", &wanted.count.to_string(), "--per-second", &wanted.per_second.to_string()]);
-        command.args(["--master", &wanted.masters.join(","), "--ca-fingerprint", &wanted.ca_fingerprint]);
-        command.arg("--data-dir").arg(wanted.dir.join("data")).arg("--roots").arg(wanted.dir.join("roots"));
+        command.args([
+            "--count",
+            &wanted.count.to_string(),
+            "--per-second",
+            &wanted.per_second.to_string(),
+        ]);
+        command.args([
+            "--master",
+            &wanted.masters.join(","),
+            "--ca-fingerprint",
+            &wanted.ca_fingerprint,
+        ]);
+        command
+            .arg("--data-dir")
+            .arg(wanted.dir.join("data"))
+            .arg("--roots")
+            .arg(wanted.dir.join("roots"));
         if let Some(workers) = wanted.workers {
             command.args(["--workers", &workers.to_string()]);
         }
@@ -125,8 +140,14 @@ impl Swarm {
         Ok(Self { child, stdin, dir: wanted.dir.clone(), events, answers, reader })
     }
 
-    /// Starts `count` minions in one worker at the masters of `cluster`, accepts their keys, and waits until all work.
-    pub async fn attach(cluster: &Cluster, dir: PathBuf, count: usize, extra: &str) -> anyhow::Result<Self> {
+    /// Starts `count` minions in one worker at the masters of `cluster`, accepts their keys, and
+    /// waits until all work.
+    pub async fn attach(
+        cluster: &Cluster,
+        dir: PathBuf,
+        count: usize,
+        extra: &str,
+    ) -> anyhow::Result<Self> {
         let fleet = &cluster.fleet;
         let session = fleet.ports().session;
         let mut swarm = Self::start(&SwarmPlan {
@@ -134,15 +155,27 @@ impl Swarm {
             count,
             workers: Some(1),
             dir,
-            masters: fleet.masters.iter().map(|master| format!("{}:{session}", master.address)).collect(),
+            masters: fleet
+                .masters
+                .iter()
+                .map(|master| format!("{}:{session}", master.address))
+                .collect(),
             ca_fingerprint: cluster.ca_fingerprint.clone(),
             extra: extra.into(),
             per_second: count,
         })?;
-        swarm.wait("every key to be pending", ORDER_PATIENCE, |figures| figures.pending == count).await?;
+        swarm
+            .wait("every key to be pending", ORDER_PATIENCE, |figures| figures.pending == count)
+            .await?;
         let accepted = cluster.accept_all(0).await?;
-        anyhow::ensure!(accepted.changed.len() == count, "{} keys were accepted", accepted.changed.len());
-        swarm.wait("every minion to work", ORDER_PATIENCE, |figures| figures.ready == count).await?;
+        anyhow::ensure!(
+            accepted.changed.len() == count,
+            "{} keys were accepted",
+            accepted.changed.len()
+        );
+        swarm
+            .wait("every minion to work", ORDER_PATIENCE, |figures| figures.ready == count)
+            .await?;
         Ok(swarm)
     }
 
@@ -163,9 +196,10 @@ impl Swarm {
     /// The figures of now.
     pub async fn figures(&mut self) -> Result<Figures, SwarmError> {
         let done = self.order("figures").await?;
-        done.figures
-            .map(|figures| *figures)
-            .ok_or_else(|| SwarmError::Order { order: done.order, cause: "it gave no figures".into() })
+        done.figures.map(|figures| *figures).ok_or_else(|| SwarmError::Order {
+            order: done.order,
+            cause: "it gave no figures".into(),
+        })
     }
 
     /// Waits until its figures are `met`, at most `within`, and gives them.
@@ -188,7 +222,9 @@ impl Swarm {
         match tokio::time::timeout(within, looks).await {
             Ok(Ok(())) => Ok(*seen),
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(SwarmError::Waited { what: what.into(), seconds: within.as_secs(), seen }),
+            Err(_) => {
+                Err(SwarmError::Waited { what: what.into(), seconds: within.as_secs(), seen })
+            }
         }
     }
 
@@ -204,7 +240,9 @@ impl Swarm {
     /// Asks it to end, and waits for that.
     pub async fn quit(mut self) -> Result<(), SwarmError> {
         drop(self.stdin.take());
-        if let Some(pid) = self.child.id().and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?)) {
+        if let Some(pid) =
+            self.child.id().and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?))
+        {
             // It may have ended by itself; that is what a signal wants anyway.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }

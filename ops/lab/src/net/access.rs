@@ -1,7 +1,8 @@
-//! The access link of one host: a rate with a bounded queue, a delay and random loss. Pure: a seed decides.
+//! The access link of one host: a rate with a bounded queue, a delay and random loss. Pure: a seed
+//! decides.
 //!
-//! All connections of the host share the link, as those of a machine behind a modem do. Each direction has a queue of its own,
-//! which drops the packets that do not fit.
+//! All connections of the host share the link, as those of a machine behind a modem do. Each
+//! direction has a queue of its own, which drops the packets that do not fit.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -41,7 +42,8 @@ impl Direction {
         Self { link, idle_at: Duration::ZERO, rng: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// Returns when a packet of `bytes` that enters at `now` reaches the other end, or `None` if it is dropped or lost.
+    /// Returns when a packet of `bytes` that enters at `now` reaches the other end, or `None` if it
+    /// is dropped or lost.
     pub(super) fn pass(&mut self, bytes: usize, now: Duration) -> Option<Duration> {
         let sent_at = self.idle_at.max(now) + self.link.time_to_send(bytes as u64);
         if sent_at - now > self.link.time_to_send(self.link.queue_bytes) {
@@ -69,7 +71,8 @@ mod tests {
     #[test]
     fn packets_leave_at_the_rate_and_a_full_queue_drops_them() {
         let mut direction = Direction::new(LINK, 1);
-        let mut pass = |now_ms| direction.pass(1_000, Duration::from_millis(now_ms)).map(|at| at.as_millis());
+        let mut pass =
+            |now_ms| direction.pass(1_000, Duration::from_millis(now_ms)).map(|at| at.as_millis());
 
         assert_eq!([0, 0, 0, 0].map(&mut pass), [Some(110), Some(120), Some(130), None]);
         assert_eq!([10, 1_000].map(&mut pass), [Some(140), Some(1_110)]);
@@ -78,7 +81,9 @@ mod tests {
     #[test]
     fn the_given_share_of_packets_is_lost() {
         let mut direction = Direction::new(AccessLink { loss_percent: 5, ..LINK }, 1);
-        let lost = (0..10_000).filter(|second| direction.pass(1_000, Duration::from_secs(*second)).is_none()).count();
+        let lost = (0..10_000)
+            .filter(|second| direction.pass(1_000, Duration::from_secs(*second)).is_none())
+            .count();
 
         assert!((400..600).contains(&lost), "{lost}");
     }

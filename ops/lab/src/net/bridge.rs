@@ -1,13 +1,15 @@
-//! A bridge between the hosts, in a namespace of its own, with a grudge in nftables: what is dropped is counted.
+//! A bridge between the hosts, in a namespace of its own, with a grudge in nftables: what is
+//! dropped is counted.
 //!
 //! ```text
 //!   host's namespace   eth0 ══ p3 ─┐
 //!   host's namespace   eth0 ══ p4 ─┴─ br0, table bridge grudge      (namespace "wires": no way out)
 //! ```
 //!
-//! A new grudge is one call of `nft`, and one transaction of it: there is no moment in which half of it holds. Only IP is dropped,
-//! so that the hosts go on finding each other. Resets are made by the receiving host itself (`table inet refuse`), because a bridge
-//! has no address to send them from.
+//! A new grudge is one call of `nft`, and one transaction of it: there is no moment in which half
+//! of it holds. Only IP is dropped, so that the hosts go on finding each other. Resets are made by
+//! the receiving host itself (`table inet refuse`), because a bridge has no address to send them
+//! from.
 
 use super::grudge::{Grudge, LOSS_PERCENT, Pair};
 use super::{Host, NetError};
@@ -19,11 +21,15 @@ use std::net::Ipv4Addr;
 /// The namespace of the bridge.
 const WIRES: &str = "wires";
 
-/// The script that links every host to the bridge. The last one may be the namespace of the run itself.
+/// The script that links every host to the bridge. The last one may be the namespace of the run
+/// itself.
 pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
     let mut script = format!(
-        "set -e\nip netns add {WIRES}\nip -n {WIRES} link set lo up\n\
-         ip -n {WIRES} link add br0 type bridge stp_state 0 forward_delay 0\nip -n {WIRES} link set br0 up\n"
+        "set -e\n\
+         ip netns add {WIRES}\n\
+         ip -n {WIRES} link set lo up\n\
+         ip -n {WIRES} link add br0 type bridge stp_state 0 forward_delay 0\n\
+         ip -n {WIRES} link set br0 up\n"
     );
     for (number, host) in hosts.iter().enumerate() {
         let address = host.address;
@@ -39,7 +45,8 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
         }
         let _ = writeln!(
             script,
-            "ip {inside} link set v{number} name eth0\nip {inside} addr add {address}/24 dev eth0\n\
+            "ip {inside} link set v{number} name eth0\n\
+             ip {inside} addr add {address}/24 dev eth0\n\
              ip {inside} link set eth0 up"
         );
     }
@@ -54,7 +61,9 @@ fn table() -> String {
          set cut {{ type ifname . ifname; }}\n set lossy {{ type ifname . ifname; }}\n\
          chain between {{\n type filter hook forward priority -200; policy accept;\n\
          ether type ip iifname . oifname @cut counter name dropped drop\n\
-         ether type ip iifname . oifname @lossy numgen random mod 100 < {LOSS_PERCENT} counter name lost drop\n }}\n}}\n"
+         ether type ip iifname . oifname @lossy numgen random mod 100 < {LOSS_PERCENT} counter \
+         name lost drop\n }}\n\
+         }}\n"
     )
 }
 
@@ -62,7 +71,8 @@ fn elements(set: &str, pairs: &BTreeSet<Pair>) -> String {
     if pairs.is_empty() {
         return String::new();
     }
-    let named: Vec<String> = pairs.iter().map(|(from, to)| format!("\"p{from}\" . \"p{to}\"")).collect();
+    let named: Vec<String> =
+        pairs.iter().map(|(from, to)| format!("\"p{from}\" . \"p{to}\"")).collect();
     format!("add element bridge grudge {set} {{ {} }}\n", named.join(", "))
 }
 
@@ -80,7 +90,8 @@ fn refusal(from: &[Ipv4Addr]) -> String {
     format!(
         "table inet refuse {{\n counter refused {{ }}\n chain arriving {{\n\
          type filter hook input priority -200; policy accept;\n\
-         ip saddr {{ {from} }} meta l4proto tcp counter name refused reject with tcp reset\n }}\n}}\n"
+         ip saddr {{ {from} }} meta l4proto tcp counter name refused reject with tcp reset\n }}\n\
+         }}\n"
     )
 }
 
@@ -105,7 +116,10 @@ pub(super) fn apply(hosts: &[Host], before: &Grudge, grudge: &Grudge) -> Result<
 
 /// Packets that the grudge has kept from their receivers, since the hosts were laid.
 pub(super) fn dropped(hosts: &[Host], grudge: &Grudge) -> Result<u64, NetError> {
-    let mut all = packets(&run(WIRES, &["list", "counters", "table", "bridge", "grudge"]).map_err(NetError::Change)?);
+    let mut all = packets(
+        &run(WIRES, &["list", "counters", "table", "bridge", "grudge"])
+            .map_err(NetError::Change)?,
+    );
     let receivers: BTreeSet<usize> = grudge.refused.iter().map(|(_, to)| *to).collect();
     for to in receivers {
         let listed = run(hosts[to].name(), &["list", "counters", "table", "inet", "refuse"]);
@@ -117,7 +131,11 @@ pub(super) fn dropped(hosts: &[Host], grudge: &Grudge) -> Result<u64, NetError> 
 /// The sum of the packets of every counter in what `nft` lists.
 fn packets(listed: &str) -> u64 {
     let words: Vec<&str> = listed.split_whitespace().collect();
-    words.windows(2).filter(|pair| pair[0] == "packets").filter_map(|pair| pair[1].parse::<u64>().ok()).sum()
+    words
+        .windows(2)
+        .filter(|pair| pair[0] == "packets")
+        .filter_map(|pair| pair[1].parse::<u64>().ok())
+        .sum()
 }
 
 fn nft(namespace: &str, script: &str) -> Result<(), String> {
@@ -128,7 +146,8 @@ fn nft(namespace: &str, script: &str) -> Result<(), String> {
 
 fn run(namespace: &str, arguments: &[&str]) -> Result<String, String> {
     let namespace = format!("--net=/run/netns/{namespace}");
-    let words: Vec<&str> = [namespace.as_str(), "nft"].into_iter().chain(arguments.iter().copied()).collect();
+    let words: Vec<&str> =
+        [namespace.as_str(), "nft"].into_iter().chain(arguments.iter().copied()).collect();
     tool("nsenter", &words, "").map_err(|error| error.to_string())
 }
 
@@ -142,7 +161,8 @@ mod tests {
         let script = transaction(&Grudge { cut, ..Grudge::default() });
         assert_eq!(
             script,
-            "flush set bridge grudge cut\nflush set bridge grudge lossy\n\
+            "flush set bridge grudge cut\n\
+             flush set bridge grudge lossy\n\
              add element bridge grudge cut { \"p0\" . \"p1\", \"p1\" . \"p0\" }\n"
         );
         assert!(!transaction(&Grudge::default()).contains("add"), "healed");
@@ -150,7 +170,9 @@ mod tests {
 
     #[test]
     fn counted_packets_are_summed_over_counters() {
-        let listed = "table bridge grudge {\n counter dropped {\n packets 12 bytes 60\n }\n counter lost {\n packets 3 bytes 1\n }\n}";
+        let listed = "table bridge grudge {\n counter dropped {\n packets 12 bytes 60\n }\n \
+                      counter lost {\n packets 3 bytes 1\n }\n\
+                      }";
         assert_eq!(packets(listed), 15);
         assert_eq!(packets(""), 0);
     }

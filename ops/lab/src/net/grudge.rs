@@ -6,8 +6,8 @@
 //!   flaky       packets get lost     alone       the leader | all other hosts
 //! ```
 //!
-//! A pair is (sender, receiver): what the first sends does not reach the second. Hosts are numbers; who they are, the caller
-//! knows.
+//! A pair is (sender, receiver): what the first sends does not reach the second. Hosts are numbers;
+//! who they are, the caller knows.
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -39,28 +39,38 @@ impl Grudge {
 
     /// Nothing goes between `these` and `those`, in either direction.
     pub fn apart(these: &[usize], those: &[usize]) -> Self {
-        let both = |one: &usize| those.iter().flat_map(|other| [(*one, *other), (*other, *one)]).collect::<Vec<_>>();
+        let both = |one: &usize| {
+            those.iter().flat_map(|other| [(*one, *other), (*other, *one)]).collect::<Vec<_>>()
+        };
         Self { cut: these.iter().flat_map(both).collect(), ..Self::default() }
     }
 
-    /// The hosts among `all` that may be kept from a leader with a majority: those without a majority, and, where the rest do not
-    /// all talk with each other, those of the rest that cannot reach a peer. A leader on the other side of a bridge is as far away as
-    /// one that is dead, and as long as it leads no other master does.
+    /// The hosts among `all` that may be kept from a leader with a majority: those without a
+    /// majority, and, where the rest do not all talk with each other, those of the rest that cannot
+    /// reach a peer. A leader on the other side of a bridge is as far away as one that is dead, and
+    /// as long as it leads no other master does.
     pub fn doubtful(&self, all: &[usize]) -> BTreeSet<usize> {
         let mut doubtful = self.without_majority(all);
         let rest: Vec<usize> = all.iter().copied().filter(|one| !doubtful.contains(one)).collect();
         let cut = |one: usize, other: usize| {
-            [(one, other), (other, one)].iter().any(|pair| self.cut.contains(pair) || self.refused.contains(pair))
+            [(one, other), (other, one)]
+                .iter()
+                .any(|pair| self.cut.contains(pair) || self.refused.contains(pair))
         };
         let lacks = |one: &usize| rest.iter().any(|other| cut(*one, *other));
         doubtful.extend(rest.iter().copied().filter(lacks));
         doubtful
     }
 
-    /// The hosts among `all` that do not talk in both directions with a majority of `all`, themselves included.
+    /// The hosts among `all` that do not talk in both directions with a majority of `all`,
+    /// themselves included.
     pub fn without_majority(&self, all: &[usize]) -> BTreeSet<usize> {
-        let deaf = |from: usize, to: usize| self.cut.contains(&(from, to)) || self.refused.contains(&(from, to));
-        let talks = |one: usize| all.iter().filter(|other| !deaf(one, **other) && !deaf(**other, one)).count();
+        let deaf = |from: usize, to: usize| {
+            self.cut.contains(&(from, to)) || self.refused.contains(&(from, to))
+        };
+        let talks = |one: usize| {
+            all.iter().filter(|other| !deaf(one, **other) && !deaf(**other, one)).count()
+        };
         all.iter().copied().filter(|one| 2 * talks(*one) <= all.len()).collect()
     }
 }
@@ -86,8 +96,15 @@ pub enum Shape {
 
 impl Shape {
     /// All of them.
-    pub const ALL: [Self; 7] =
-        [Self::Halves, Self::OneWay, Self::Bridge, Self::Ring, Self::Flaky, Self::Alone, Self::Refused];
+    pub const ALL: [Self; 7] = [
+        Self::Halves,
+        Self::OneWay,
+        Self::Bridge,
+        Self::Ring,
+        Self::Flaky,
+        Self::Alone,
+        Self::Refused,
+    ];
 
     /// For people.
     pub fn word(self) -> &'static str {
@@ -102,13 +119,20 @@ impl Shape {
         }
     }
 
-    /// The grudge of this shape among `masters`, of whom `leader` leads. `others` are hosts that lose the masters of the minority
-    /// as well as the other masters do.
-    pub fn grudge(self, masters: &[usize], leader: usize, others: &[usize], rng: &mut ChaCha8Rng) -> Grudge {
+    /// The grudge of this shape among `masters`, of whom `leader` leads. `others` are hosts that
+    /// lose the masters of the minority as well as the other masters do.
+    pub fn grudge(
+        self,
+        masters: &[usize],
+        leader: usize,
+        others: &[usize],
+        rng: &mut ChaCha8Rng,
+    ) -> Grudge {
         let mut order = masters.to_vec();
         order.shuffle(rng);
         let minority = (order.len() - 1) / 2;
-        let rest = |one: usize| masters.iter().copied().filter(|other| *other != one).collect::<Vec<_>>();
+        let rest =
+            |one: usize| masters.iter().copied().filter(|other| *other != one).collect::<Vec<_>>();
         let with_others = |some: &[usize]| some.iter().chain(others).copied().collect::<Vec<_>>();
         match self {
             Self::Halves => Grudge::apart(&order[..minority], &with_others(&order[minority..])),
@@ -133,11 +157,17 @@ impl Shape {
                 grudge
             }
             Self::Flaky => {
-                let all = masters.iter().flat_map(|one| masters.iter().map(move |other| (*one, *other)));
-                Grudge { lossy: all.filter(|(one, other)| one != other).collect(), ..Grudge::default() }
+                let all =
+                    masters.iter().flat_map(|one| masters.iter().map(move |other| (*one, *other)));
+                Grudge {
+                    lossy: all.filter(|(one, other)| one != other).collect(),
+                    ..Grudge::default()
+                }
             }
             Self::Alone => Grudge::apart(&[leader], &with_others(&rest(leader))),
-            Self::Refused => Grudge { refused: Grudge::apart(&[leader], &rest(leader)).cut, ..Grudge::default() },
+            Self::Refused => {
+                Grudge { refused: Grudge::apart(&[leader], &rest(leader)).cut, ..Grudge::default() }
+            }
         }
     }
 }
@@ -167,15 +197,23 @@ mod tests {
             let all: Vec<usize> = (0..masters).collect();
             let grudge = grudge(shape, masters);
             assert!(!grudge.is_none(), "{shape:?} does nothing");
-            assert_eq!(grudge.without_majority(&all).len(), lonely, "{shape:?} of {masters}: {grudge:?}");
+            assert_eq!(
+                grudge.without_majority(&all).len(),
+                lonely,
+                "{shape:?} of {masters}: {grudge:?}"
+            );
         }
     }
 
     #[test]
     fn behind_a_bridge_and_in_a_ring_only_the_middle_is_sure_of_a_leader() {
-        for (shape, doubtful) in
-            [(Shape::Halves, 2), (Shape::OneWay, 1), (Shape::Bridge, 4), (Shape::Ring, 5), (Shape::Flaky, 0)]
-        {
+        for (shape, doubtful) in [
+            (Shape::Halves, 2),
+            (Shape::OneWay, 1),
+            (Shape::Bridge, 4),
+            (Shape::Ring, 5),
+            (Shape::Flaky, 0),
+        ] {
             let all: Vec<usize> = (0..5).collect();
             assert_eq!(grudge(shape, 5).doubtful(&all).len(), doubtful, "{shape:?}");
         }
@@ -184,16 +222,24 @@ mod tests {
     #[test]
     fn in_a_ring_no_two_talk_with_the_same_majority() {
         let grudge = grudge(Shape::Ring, 5);
-        let talks = |one: usize| (0..5).filter(|other| !grudge.cut.contains(&(one, *other))).collect::<BTreeSet<_>>();
+        let talks = |one: usize| {
+            (0..5).filter(|other| !grudge.cut.contains(&(one, *other))).collect::<BTreeSet<_>>()
+        };
         let majorities: BTreeSet<_> = (0..5).map(talks).collect();
         assert_eq!(majorities.len(), 5, "{majorities:?}");
         assert!(majorities.iter().all(|majority| majority.len() == 3), "{majorities:?}");
-        assert!(grudge.cut.iter().all(|(one, other)| grudge.cut.contains(&(*other, *one))), "in both directions");
+        assert!(
+            grudge.cut.iter().all(|(one, other)| grudge.cut.contains(&(*other, *one))),
+            "in both directions"
+        );
     }
 
     #[test]
     fn minions_lose_a_leader_that_is_alone_and_masters_of_a_minority() {
-        assert!(grudge(Shape::Alone, 5).cut.contains(&(1, 5)) && grudge(Shape::Alone, 5).cut.contains(&(5, 1)));
+        assert!(
+            grudge(Shape::Alone, 5).cut.contains(&(1, 5))
+                && grudge(Shape::Alone, 5).cut.contains(&(5, 1))
+        );
         assert!(grudge(Shape::Halves, 5).cut.iter().any(|(from, _)| *from == 5));
     }
 }

@@ -1,4 +1,5 @@
-//! Hosts of a run: one network namespace each, linked by a bridge or by a switch of our own, and grudges between them.
+//! Hosts of a run: one network namespace each, linked by a bridge or by a switch of our own, and
+//! grudges between them.
 //!
 //! ```text
 //!   Wires::Bridge     veth pairs and a bridge; grudges in nftables; as fast as the machine        (net/bridge.rs)
@@ -12,9 +13,10 @@
 //! | `swarm` | 10.77.0.200 |
 //! | the run itself, which acts as an operator and at times poses as a minion | 10.77.0.250 |
 //!
-//! **Invariants.** A grudge replaces the one before it, whole. What it kept from its receivers is counted: a partition in which no
-//! packet was dropped does not count. The APIs of the masters are unix sockets, which no grudge reaches: clients see every master as it
-//! is, as operators on the masters' own hosts do.
+//! **Invariants.** A grudge replaces the one before it, whole. What it kept from its receivers is
+//! counted: a partition in which no packet was dropped does not count. The APIs of the masters are
+//! unix sockets, which no grudge reaches: clients see every master as it is, as operators on the
+//! masters' own hosts do.
 
 pub mod access;
 mod bridge;
@@ -44,7 +46,8 @@ const OWN_HOST: usize = 250;
 /// One host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// Its namespace, which bears the name of the member that lives there; nothing for the run's own.
+    /// Its namespace, which bears the name of the member that lives there; nothing for the run's
+    /// own.
     pub namespace: Option<String>,
     /// Its address.
     pub address: Ipv4Addr,
@@ -93,15 +96,21 @@ pub struct Net {
 }
 
 impl Net {
-    /// Makes the namespaces of `masters` masters, `minions` minions and a swarm, and links them. This process must be in the
-    /// namespaces of a run.
+    /// Makes the namespaces of `masters` masters, `minions` minions and a swarm, and links them.
+    /// This process must be in the namespaces of a run.
     pub fn lay(masters: usize, minions: usize, wires: Wires, seed: u64) -> Result<Self, NetError> {
-        let named = |name: String, last: usize| Host { namespace: Some(name), address: address(last) };
-        let mut hosts: Vec<Host> = (1..=masters).map(|number| named(format!("master-{number}"), number)).collect();
+        let named =
+            |name: String, last: usize| Host { namespace: Some(name), address: address(last) };
+        let mut hosts: Vec<Host> =
+            (1..=masters).map(|number| named(format!("master-{number}"), number)).collect();
         hosts.extend((1..=minions).map(|number| named(format!("minion-{number}"), 100 + number)));
         hosts.push(named("swarm".into(), 200));
         hosts.push(Host { namespace: None, address: address(OWN_HOST) });
-        let mut script = "set -e\nip link set lo up\nmkdir -p /run/netns\nmount -t tmpfs none /run/netns\n".to_owned();
+        let mut script = "set -e\n\
+                          ip link set lo up\n\
+                          mkdir -p /run/netns\n\
+                          mount -t tmpfs none /run/netns\n"
+            .to_owned();
         for name in hosts.iter().filter_map(|host| host.namespace.as_ref()) {
             script.push_str(&format!("ip netns add {name}\nip -n {name} link set lo up\n"));
         }
@@ -138,10 +147,13 @@ impl Net {
         address(OWN_HOST)
     }
 
-    /// Puts `host` behind `link`, which replaces an earlier one. Fails on a bridge, which cannot delay packets.
+    /// Puts `host` behind `link`, which replaces an earlier one. Fails on a bridge, which cannot
+    /// delay packets.
     pub fn set_access_link(&mut self, host: usize, link: AccessLink) -> Result<(), NetError> {
         match &self.link {
-            Link::Bridge { .. } => Err(NetError::Lay("an access link needs Wires::Switch, not a bridge".into())),
+            Link::Bridge { .. } => {
+                Err(NetError::Lay("an access link needs Wires::Switch, not a bridge".into()))
+            }
             Link::Switch(switch) => {
                 switch.set_access_link(host, link);
                 Ok(())
@@ -149,9 +161,11 @@ impl Net {
         }
     }
 
-    /// Makes `algorithm` the congestion control of new connections between hosts, whatever the kernel's default is.
+    /// Makes `algorithm` the congestion control of new connections between hosts, whatever the
+    /// kernel's default is.
     ///
-    /// This changes routes and no setting of the kernel. A process can still select another algorithm for a connection.
+    /// This changes routes and no setting of the kernel. A process can still select another
+    /// algorithm for a connection.
     pub fn set_default_congestion(&self, algorithm: &str) -> Result<(), NetError> {
         let device = match self.link {
             Link::Bridge { .. } => "eth0",
@@ -159,8 +173,12 @@ impl Net {
         };
         let mut script = "set -e\n".to_owned();
         for host in &self.hosts {
-            let namespace = host.namespace.as_ref().map(|name| format!("-n {name}")).unwrap_or_default();
-            script += &format!("ip {namespace} route replace {}/24 dev {device} congctl {algorithm}\n", address(0));
+            let namespace =
+                host.namespace.as_ref().map(|name| format!("-n {name}")).unwrap_or_default();
+            script += &format!(
+                "ip {namespace} route replace {}/24 dev {device} congctl {algorithm}\n",
+                address(0)
+            );
         }
         tool("sh", &["-s"], &script).map(drop).map_err(|error| NetError::Lay(error.to_string()))
     }
@@ -185,7 +203,8 @@ impl Net {
         self.apply(&Grudge::default())
     }
 
-    /// Packets that grudges have kept from their receivers so far. Packets that were refused count while their grudge holds.
+    /// Packets that grudges have kept from their receivers so far. Packets that were refused count
+    /// while their grudge holds.
     pub fn dropped(&self) -> Result<u64, NetError> {
         match &self.link {
             Link::Bridge { grudge } => bridge::dropped(&self.hosts, grudge),
@@ -216,20 +235,31 @@ fn address(last: usize) -> Ipv4Addr {
 /// Environment variable with a control group that a member's process enters before it begins.
 pub const GROUP_VARIABLE: &str = "SALTERN_REAL_CGROUP";
 
-/// Writes a program of the same name as `program` into `dir` that starts `program` on the host of the member that is meant: the
-/// one whose name the environment says, or whose directory holds the configuration that is named.
+/// Writes a program of the same name as `program` into `dir` that starts `program` on the host of
+/// the member that is meant: the one whose name the environment says, or whose directory holds the
+/// configuration that is named.
 pub fn starter(dir: &Path, program: &Path) -> Result<PathBuf, Absent> {
     let failed = |error: std::io::Error| Absent(format!("{}: {error}", dir.display()));
     std::fs::create_dir_all(dir).map_err(failed)?;
     let path = dir.join(program.file_name().unwrap_or_default());
     let text = format!(
-        "#!/bin/sh\nunset SALTERN_LOG\nmember=${MEMBER_VARIABLE}\nfor word; do\n case $word in */*.yaml) directory=${{word%/*}}; member=${{directory##*/}};; esac\n\
-         done\n[ -z \"${GROUP_VARIABLE}\" ] || echo $$ >\"${GROUP_VARIABLE}/cgroup.procs\"\n\
+        "#!/bin/sh\n\
+         unset SALTERN_LOG\n\
+         member=${MEMBER_VARIABLE}\n\
+         for word; do\n case $word in */*.yaml) directory=${{word%/*}}; \
+         member=${{directory##*/}};; esac\n\
+         done\n\
+         [ -z \"${GROUP_VARIABLE}\" ] || echo $$ >\"${GROUP_VARIABLE}/cgroup.procs\"\n\
          exec nsenter --net=/run/netns/\"$member\" -- '{}' \"$@\"\n",
         program.display()
     );
-    let mut file =
-        std::fs::File::options().create(true).truncate(true).write(true).mode(0o755).open(&path).map_err(failed)?;
+    let mut file = std::fs::File::options()
+        .create(true)
+        .truncate(true)
+        .write(true)
+        .mode(0o755)
+        .open(&path)
+        .map_err(failed)?;
     file.write_all(text.as_bytes()).map_err(failed)?;
     Ok(path)
 }

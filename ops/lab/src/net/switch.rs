@@ -1,12 +1,14 @@
-//! The switch: one TUN device in every host's namespace, all held by this process, and a heap of packets that are under way.
+//! The switch: one TUN device in every host's namespace, all held by this process, and a heap of
+//! packets that are under way.
 //!
 //! ```text
 //!   host ─ tun0 ─▶ reader (a task a host) ─▶ Impairments::send ─▶ heap by arrival ─▶ carrier (one task) ─ tun0 ─▶ host
 //! ```
 //!
-//! **Invariants.** What becomes of a packet is decided by [`Impairments`](super::impairments::Impairments) and by the
-//! [access links](super::access) of its sender and receiver alone. The heap is bounded: what finds it
-//! full is lost, as in a router. The switch has a thread of its own, so that busy clients do not delay packets.
+//! **Invariants.** What becomes of a packet is decided by
+//! [`Impairments`](super::impairments::Impairments) and by the [access links](super::access) of its
+//! sender and receiver alone. The heap is bounded: what finds it full is lost, as in a router. The
+//! switch has a thread of its own, so that busy clients do not delay packets.
 
 use super::access::{AccessLink, Direction};
 use super::grudge::{Grudge, Pair};
@@ -47,7 +49,8 @@ struct State {
     seed: u64,
 }
 
-/// Returns when a packet that reaches an access link at `now` has passed it. A host without one adds no time.
+/// Returns when a packet that reaches an access link at `now` has passed it. A host without one
+/// adds no time.
 fn pass(direction: Option<&mut Direction>, packet: &[u8], now: Duration) -> Option<Duration> {
     direction.map_or(Some(now), |direction| direction.pass(packet.len(), now))
 }
@@ -63,7 +66,8 @@ struct Shared {
 impl Shared {
     /// A packet came from a host: decides what becomes of it.
     fn take(&self, from: usize, packet: &[u8]) {
-        let Some(to) = receiver(packet).and_then(|address| self.addresses.iter().position(|other| *other == address))
+        let Some(to) = receiver(packet)
+            .and_then(|address| self.addresses.iter().position(|other| *other == address))
         else {
             return;
         };
@@ -124,10 +128,14 @@ impl Switch {
             let address = host.address;
             let name = host.namespace.as_deref();
             let inside = name.map(|name| format!("-n {name}")).unwrap_or_default();
-            let moved = name.map(|name| format!("ip link set {made} netns {name}\n")).unwrap_or_default();
+            let moved =
+                name.map(|name| format!("ip link set {made} netns {name}\n")).unwrap_or_default();
             let script = format!(
-                "set -e\n{moved}ip {inside} link set {made} name tun0\nip {inside} addr add {address}/32 dev tun0\n\
-                 ip {inside} link set tun0 mtu 1400 up\nip {inside} route add 10.77.0.0/24 dev tun0\n"
+                "set -e\n\
+                 {moved}ip {inside} link set {made} name tun0\n\
+                 ip {inside} addr add {address}/32 dev tun0\n\
+                 ip {inside} link set tun0 mtu 1400 up\n\
+                 ip {inside} route add 10.77.0.0/24 dev tun0\n"
             );
             tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
         }
@@ -141,7 +149,8 @@ impl Switch {
             seed,
         });
         let addresses = hosts.iter().map(|host| host.address).collect();
-        let shared = Arc::new(Shared { state, sent: Notify::new(), clock: SystemClock::new(), addresses });
+        let shared =
+            Arc::new(Shared { state, sent: Notify::new(), clock: SystemClock::new(), addresses });
         let stop = CancellationToken::new();
         let carried = Arc::clone(&shared);
         let stopped = stop.clone();
@@ -220,7 +229,8 @@ async fn carry(shared: Arc<Shared>, devices: Vec<File>) {
 async fn read(shared: Arc<Shared>, from: usize, end: Receiver) {
     let mut packet = [0; PACKET_BYTES_MAX];
     while end.readable().await.is_ok() {
-        // A read gives one packet, however many there are: all of them are taken before the next event is waited for.
+        // A read gives one packet, however many there are: all of them are taken before the next
+        // event is waited for.
         loop {
             match end.try_read(&mut packet) {
                 Ok(count) => shared.take(from, &packet[..count]),

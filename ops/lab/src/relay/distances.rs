@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Round trips between places. A pair that is not named is as far as the rest; a place is no way from itself.
+/// Round trips between places. A pair that is not named is as far as the rest; a place is no way
+/// from itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
     pairs: BTreeMap<(String, String), Duration>,
@@ -37,8 +38,8 @@ impl Distances {
         Self { rest: round_trip, ..Self::default() }
     }
 
-    /// One round trip per pair of `places`: the first with each of those after it, then the second, and so on. Three places
-    /// a, b, c have them in the order a-b, a-c, b-c.
+    /// One round trip per pair of `places`: the first with each of those after it, then the second,
+    /// and so on. Three places a, b, c have them in the order a-b, a-c, b-c.
     pub fn between(places: &[String], round_trips: &[Duration]) -> Result<Self, DistancesError> {
         let mut seen = BTreeSet::new();
         if let Some(twice) = places.iter().find(|place| !seen.insert(*place)) {
@@ -46,7 +47,8 @@ impl Distances {
         }
         let pairs: Vec<(&String, &String)> = pairs_of(places);
         if pairs.len() != round_trips.len() {
-            let pairs: Vec<String> = pairs.into_iter().map(|(one, other)| format!("{one}-{other}")).collect();
+            let pairs: Vec<String> =
+                pairs.into_iter().map(|(one, other)| format!("{one}-{other}")).collect();
             let places = places.len();
             let given = round_trips.len();
             return Err(DistancesError::Count { places, wanted: pairs.len(), given, pairs });
@@ -71,8 +73,8 @@ impl Distances {
         self.pairs.insert(pair(one, other), round_trip);
     }
 
-    /// Lets nothing through between two places, in silence, until they are [joined](Self::join) again. What was on its way
-    /// arrives then.
+    /// Lets nothing through between two places, in silence, until they are [joined](Self::join)
+    /// again. What was on its way arrives then.
     pub fn cut(&mut self, one: &str, other: &str) {
         self.cut.insert(pair(one, other));
     }
@@ -91,7 +93,11 @@ impl Distances {
 /// Every pair of `places`, in the order of their round trips.
 fn pairs_of(places: &[String]) -> Vec<(&String, &String)> {
     let rest = |index: usize| places.iter().skip(index + 1);
-    places.iter().enumerate().flat_map(|(index, one)| rest(index).map(move |other| (one, other))).collect()
+    places
+        .iter()
+        .enumerate()
+        .flat_map(|(index, one)| rest(index).map(move |other| (one, other)))
+        .collect()
 }
 
 /// A pair is the same whichever place is named first.
@@ -114,7 +120,8 @@ mod tests {
 
     #[test]
     fn pairs_come_in_the_order_of_the_places() {
-        let distances = Distances::between(&places(&["eu", "us", "ap"]), &ms(&[80, 150, 220])).expect("three pairs");
+        let distances = Distances::between(&places(&["eu", "us", "ap"]), &ms(&[80, 150, 220]))
+            .expect("three pairs");
         assert_eq!(distances.round_trip("eu", "us"), Duration::from_millis(80));
         assert_eq!(distances.round_trip("ap", "eu"), Duration::from_millis(150));
         assert_eq!(distances.round_trip("us", "ap"), Duration::from_millis(220));
@@ -123,12 +130,15 @@ mod tests {
 
     #[test]
     fn a_wrong_number_of_round_trips_names_the_pairs() {
-        let refused = Distances::between(&places(&["eu", "us", "ap"]), &ms(&[80, 150])).expect_err("a pair lacks one");
+        let refused = Distances::between(&places(&["eu", "us", "ap"]), &ms(&[80, 150]))
+            .expect_err("a pair lacks one");
         assert_eq!(
             refused.to_string(),
-            "3 places make 3 pairs, and 2 round trips were given; write one each for eu-us, eu-ap, us-ap"
+            "3 places make 3 pairs, and 2 round trips were given; \
+             write one each for eu-us, eu-ap, us-ap"
         );
-        let refused = Distances::between(&places(&["eu", "eu"]), &ms(&[80])).expect_err("one place");
+        let refused =
+            Distances::between(&places(&["eu", "eu"]), &ms(&[80])).expect_err("one place");
         assert_eq!(refused.to_string(), "\"eu\" is named twice: every place has one name");
     }
 

@@ -21,8 +21,8 @@ impl Jitter {
 
 /// One direction of one connection.
 ///
-/// **Invariant:** what it answers never goes back: a piece arrives with or after the one before it, however the distance
-/// changes and whatever is drawn.
+/// **Invariant:** what it answers never goes back: a piece arrives with or after the one before it,
+/// however the distance changes and whatever is drawn.
 #[derive(Debug)]
 pub struct Line {
     jitter: Jitter,
@@ -54,7 +54,8 @@ impl Line {
     }
 }
 
-/// The output function of SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014).
+/// The output function of SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
+/// generators", 2014).
 fn mix(state: u64) -> u64 {
     let mut mixed = state;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -84,13 +85,18 @@ mod tests {
         let jitter = Jitter { most: ms(20), seed: 7 };
         let run = |jitter| {
             let mut line = Line::new(jitter);
-            (0..1000).map(|step| line.due(ms(step * 100), ms(50)) - ms(step * 100)).collect::<Vec<_>>()
+            (0..1000)
+                .map(|step| line.due(ms(step * 100), ms(50)) - ms(step * 100))
+                .collect::<Vec<_>>()
         };
         let ways = run(jitter);
         assert!(ways.iter().all(|way| (ms(50)..=ms(70)).contains(way)));
         let shortest = ways.iter().min();
         let longest = ways.iter().max();
-        assert!(shortest < Some(&ms(52)) && longest > Some(&ms(68)), "drawn evenly: {shortest:?} to {longest:?}");
+        assert!(
+            shortest < Some(&ms(52)) && longest > Some(&ms(68)),
+            "drawn evenly: {shortest:?} to {longest:?}"
+        );
         assert_eq!(run(jitter), ways);
         assert_ne!(run(jitter.seeded(1)), ways);
     }

@@ -67,9 +67,15 @@ enum Body {
     Gone,
 }
 
-/// Relays one accepted connection to `listens`. The kernel has shaken hands already, here and now; over the distance that
-/// takes a round trip, so the first byte sets out after one.
-pub async fn relay(stream: TcpStream, listens: SocketAddr, mut link: Link, there: Line, back: Line) {
+/// Relays one accepted connection to `listens`. The kernel has shaken hands already, here and now;
+/// over the distance that takes a round trip, so the first byte sets out after one.
+pub async fn relay(
+    stream: TcpStream,
+    listens: SocketAddr,
+    mut link: Link,
+    there: Line,
+    back: Line,
+) {
     let accepted = link.clock.monotonic();
     link.open().await;
     link.sleep_until(accepted + link.one_way()).await;
@@ -96,13 +102,24 @@ pub async fn relay(stream: TcpStream, listens: SocketAddr, mut link: Link, there
 }
 
 /// Carries one direction until its end. Cancels `over` if the connection broke rather than ended.
-async fn carry(from: OwnedReadHalf, to: OwnedWriteHalf, link: Link, line: Line, over: CancellationToken) {
+async fn carry(
+    from: OwnedReadHalf,
+    to: OwnedWriteHalf,
+    link: Link,
+    line: Line,
+    over: CancellationToken,
+) {
     let (pieces, queue) = mpsc::channel(PIECES_ON_THE_WAY_MAX);
     tokio::join!(take(from, pieces, link.clone(), line), give(to, queue, link, over));
 }
 
 /// Reads pieces and stamps each with the time it arrives.
-async fn take(mut from: OwnedReadHalf, pieces: mpsc::Sender<Piece>, mut link: Link, mut line: Line) {
+async fn take(
+    mut from: OwnedReadHalf,
+    pieces: mpsc::Sender<Piece>,
+    mut link: Link,
+    mut line: Line,
+) {
     let room = Arc::new(Semaphore::new(BYTES_ON_THE_WAY_MAX));
     let mut buffer = BytesMut::new();
     loop {
@@ -129,7 +146,12 @@ async fn take(mut from: OwnedReadHalf, pieces: mpsc::Sender<Piece>, mut link: Li
 }
 
 /// Writes each piece when it is due.
-async fn give(mut to: OwnedWriteHalf, mut queue: mpsc::Receiver<Piece>, mut link: Link, over: CancellationToken) {
+async fn give(
+    mut to: OwnedWriteHalf,
+    mut queue: mpsc::Receiver<Piece>,
+    mut link: Link,
+    over: CancellationToken,
+) {
     while let Some(Piece { due, body }) = queue.recv().await {
         link.sleep_until(due).await;
         link.open().await;

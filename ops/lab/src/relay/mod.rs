@@ -7,18 +7,19 @@
 //!   one listener per site      who dials: the source address      how far: the pair's places in `Distances`
 //! ```
 //!
-//! A master's connection to another one comes from its own interface, and it tells the others the relay's address for it
-//! (`mesh_advertise`): so the relay knows both ends of every connection, needs no root and no feature of the kernel, and works
-//! wherever a TCP connection does.
+//! A master's connection to another one comes from its own interface, and it tells the others the
+//! relay's address for it (`mesh_advertise`): so the relay knows both ends of every connection,
+//! needs no root and no feature of the kernel, and works wherever a TCP connection does.
 //!
-//! **Invariants.** Every byte arrives in order and half a round trip after it was sent, never earlier; the machine's timers
-//! and its load add to that (about a millisecond each way when it is quiet). A connection's end arrives as late as its
-//! bytes. What is on its way is bounded ([`BYTES_ON_THE_WAY_MAX`]); beyond that the sender waits, as with a full TCP window. The
-//! relay has a thread of its own, so that a busy caller adds no latency.
+//! **Invariants.** Every byte arrives in order and half a round trip after it was sent, never
+//! earlier; the machine's timers and its load add to that (about a millisecond each way when it is
+//! quiet). A connection's end arrives as late as its bytes. What is on its way is bounded
+//! ([`BYTES_ON_THE_WAY_MAX`]); beyond that the sender waits, as with a full TCP window. The relay
+//! has a thread of its own, so that a busy caller adds no latency.
 //!
-//! **It refuses** connections from an address that is no site's: without knowing who dials there is no distance. It does not
-//! limit bandwidth and loses nothing. A connection to a master that does not listen is accepted and then closed, because
-//! the kernel accepts before the relay can know.
+//! **It refuses** connections from an address that is no site's: without knowing who dials there is
+//! no distance. It does not limit bandwidth and loses nothing. A connection to a master that does
+//! not listen is accepted and then closed, because the kernel accepts before the relay can know.
 
 mod distances;
 mod line;
@@ -38,8 +39,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Bytes of one direction of one connection that may be on their way: with 50 ms to go that is 320 MB/s, more than these
-/// machines write. It is what a TCP window would bound over a real distance.
+/// Bytes of one direction of one connection that may be on their way: with 50 ms to go that is 320
+/// MB/s, more than these machines write. It is what a TCP window would bound over a real distance.
 pub const BYTES_ON_THE_WAY_MAX: usize = 16 * 1024 * 1024;
 
 /// One end of the relayed connections.
@@ -93,7 +94,11 @@ struct Counters {
 
 impl Relay {
     /// Listens for every site and starts to relay.
-    pub fn start(sites: Vec<Site>, distances: Distances, jitter: Jitter) -> Result<Self, RelayError> {
+    pub fn start(
+        sites: Vec<Site>,
+        distances: Distances,
+        jitter: Jitter,
+    ) -> Result<Self, RelayError> {
         let mut places = BTreeMap::new();
         for site in &sites {
             if places.insert(site.source, site.place.clone()).is_some() {
@@ -107,15 +112,21 @@ impl Relay {
             listener.set_nonblocking(true).map_err(refuse)?;
             listeners.push((site, listener));
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(RelayError::Thread)?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(RelayError::Thread)?;
         let (distances, follow) = watch::channel(distances);
         let counters = Arc::new(Counters::default());
         let stop = CancellationToken::new();
-        let shared = Arc::new(Shared { places, distances: follow, jitter, counters: Arc::clone(&counters) });
+        let shared =
+            Arc::new(Shared { places, distances: follow, jitter, counters: Arc::clone(&counters) });
         let until = stop.clone();
         let work = move || runtime.block_on(relay_all(listeners, shared, until));
-        let thread =
-            std::thread::Builder::new().name("saltern-relay".into()).spawn(work).map_err(RelayError::Thread)?;
+        let thread = std::thread::Builder::new()
+            .name("saltern-relay".into())
+            .spawn(work)
+            .map_err(RelayError::Thread)?;
         Ok(Self { distances, counters, stop, thread: Some(thread) })
     }
 
@@ -160,13 +171,18 @@ struct Shared {
 }
 
 /// Accepts for every site until `stop`; then every connection ends with the runtime.
-async fn relay_all(listeners: Vec<(Site, TcpListener)>, shared: Arc<Shared>, stop: CancellationToken) {
+async fn relay_all(
+    listeners: Vec<(Site, TcpListener)>,
+    shared: Arc<Shared>,
+    stop: CancellationToken,
+) {
     let tasks = TaskTracker::new();
     let clock = SystemClock::new();
     for (site, listener) in listeners {
         match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => {
-                let accepting = accept_all(site, listener, Arc::clone(&shared), clock.clone(), tasks.clone());
+                let accepting =
+                    accept_all(site, listener, Arc::clone(&shared), clock.clone(), tasks.clone());
                 tasks.spawn(until(stop.clone(), accepting));
             }
             Err(error) => eprintln!("the relay lost its listener for {}: {error}", site.relayed),
@@ -209,9 +225,18 @@ async fn accept_all(
             clock: clock.clone(),
             counters: Arc::clone(&shared.counters),
         };
-        // Seeds differ by direction, by connection and by site: the pieces of two of them do not wait alike.
-        let seed = |direction: u64| shared.jitter.seeded(u64::from(site.relayed.port()) ^ (number << 17) ^ direction);
-        tasks.spawn(link::relay(stream, site.listens, link, Line::new(seed(0)), Line::new(seed(1))));
+        // Seeds differ by direction, by connection and by site: the pieces of two of them do not
+        // wait alike.
+        let seed = |direction: u64| {
+            shared.jitter.seeded(u64::from(site.relayed.port()) ^ (number << 17) ^ direction)
+        };
+        tasks.spawn(link::relay(
+            stream,
+            site.listens,
+            link,
+            Line::new(seed(0)),
+            Line::new(seed(1)),
+        ));
     }
 }
 

@@ -14,7 +14,11 @@ fn host(test: u8, number: u8) -> IpAddr {
 }
 
 /// A relay before two sites, the second of which listens here.
-async fn two_sites(test: u8, distances: Distances, jitter: Jitter) -> (Relay, TcpListener, SocketAddr, IpAddr) {
+async fn two_sites(
+    test: u8,
+    distances: Distances,
+    jitter: Jitter,
+) -> (Relay, TcpListener, SocketAddr, IpAddr) {
     let listener = TcpListener::bind((host(test, 2), 0)).await.expect("a free port");
     let listens = listener.local_addr().expect("bound");
     let free = |number| {
@@ -55,7 +59,8 @@ fn ms(count: u64) -> Duration {
 
 #[tokio::test]
 async fn a_round_trip_takes_what_it_should() {
-    let (relay, listener, relayed, from) = two_sites(1, Distances::equal(ms(80)), Jitter::default()).await;
+    let (relay, listener, relayed, from) =
+        two_sites(1, Distances::equal(ms(80)), Jitter::default()).await;
     let echo = tokio::spawn(echo(listener));
     let clock = SystemClock::new();
     let began = clock.monotonic();
@@ -94,7 +99,8 @@ async fn a_long_stream_arrives_whole_and_in_order_whatever_the_jitter() {
     let words = BYTES_ON_THE_WAY_MAX as u64 / 8 + 100_000;
     let writer = tokio::spawn(async move {
         for start in (0..words).step_by(4096) {
-            let block: Vec<u8> = (start..words.min(start + 4096)).flat_map(u64::to_be_bytes).collect();
+            let block: Vec<u8> =
+                (start..words.min(start + 4096)).flat_map(u64::to_be_bytes).collect();
             write.write_all(&block).await.expect("sent");
         }
         write.shutdown().await.expect("ended");
@@ -110,7 +116,8 @@ async fn a_long_stream_arrives_whole_and_in_order_whatever_the_jitter() {
 
 #[tokio::test]
 async fn a_sender_waits_when_enough_is_on_its_way() {
-    let (relay, listener, relayed, from) = two_sites(3, Distances::equal(ms(20)), Jitter::default()).await;
+    let (relay, listener, relayed, from) =
+        two_sites(3, Distances::equal(ms(20)), Jitter::default()).await;
     let mut stream = dial(from, relayed).await;
     let (_far, _) = listener.accept().await.expect("relayed");
     // The far end does not read: what the relay and the kernels hold is all that can be sent.
@@ -121,12 +128,16 @@ async fn a_sender_waits_when_enough_is_on_its_way() {
         assert!(sent < 8 * BYTES_ON_THE_WAY_MAX, "the relay takes without end");
     }
     let held = usize::try_from(relay.bytes()).expect("fits");
-    assert!(held <= BYTES_ON_THE_WAY_MAX + (32 << 20), "held by the relay and the far kernel: {held}");
+    assert!(
+        held <= BYTES_ON_THE_WAY_MAX + (32 << 20),
+        "held by the relay and the far kernel: {held}"
+    );
 }
 
 #[tokio::test]
 async fn the_end_of_a_connection_arrives_as_late_as_its_bytes() {
-    let (_relay, listener, relayed, from) = two_sites(4, Distances::equal(ms(100)), Jitter::default()).await;
+    let (_relay, listener, relayed, from) =
+        two_sites(4, Distances::equal(ms(100)), Jitter::default()).await;
     let stream = dial(from, relayed).await;
     let (mut far, _) = listener.accept().await.expect("relayed");
     let clock = SystemClock::new();
@@ -140,7 +151,8 @@ async fn the_end_of_a_connection_arrives_as_late_as_its_bytes() {
 
 #[tokio::test]
 async fn strangers_are_refused_and_a_cut_is_silence() {
-    let (relay, listener, relayed, from) = two_sites(5, Distances::equal(ms(10)), Jitter::default()).await;
+    let (relay, listener, relayed, from) =
+        two_sites(5, Distances::equal(ms(10)), Jitter::default()).await;
     let echo = tokio::spawn(echo(listener));
     let mut stranger = dial(host(5, 77), relayed).await;
     assert!(matches!(stranger.read(&mut [0]).await, Ok(0) | Err(_)), "its distance is unknown");
@@ -163,6 +175,7 @@ async fn two_sites_at_one_address_are_refused() {
         let address = (host(6, number), 0).into();
         Site { place: format!("p{number}"), source: host(6, 1), listens: address, relayed: address }
     };
-    let refused = Relay::start(vec![site(1), site(2)], Distances::default(), Jitter::default()).expect_err("ambiguous");
+    let refused = Relay::start(vec![site(1), site(2)], Distances::default(), Jitter::default())
+        .expect_err("ambiguous");
     assert!(refused.to_string().contains("give each an address of its own"), "{refused}");
 }

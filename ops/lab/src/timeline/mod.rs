@@ -1,4 +1,5 @@
-//! A run over time, as numbers that can be drawn: what the reports of drills and of the fault harness share. Pure.
+//! A run over time, as numbers that can be drawn: what the reports of drills and of the fault
+//! harness share. Pure.
 
 pub mod draw;
 
@@ -69,7 +70,8 @@ pub enum Ended {
 }
 
 impl Series {
-    /// Counts `operations`, each given with its time in milliseconds, into steps. The caller adds the bands.
+    /// Counts `operations`, each given with its time in milliseconds, into steps. The caller adds
+    /// the bands.
     pub fn new(length_ms: u64, operations: impl Iterator<Item = (u64, Ended)>) -> Self {
         let step_ms = length_ms.div_ceil(POINTS_MAX).div_ceil(STEP_MS_MIN).max(1) * STEP_MS_MIN;
         let moments = vec![Moment::default(); (length_ms / step_ms + 1) as usize];
@@ -95,12 +97,23 @@ impl Series {
     }
 }
 
-/// Bands that each last until the next one begins, the last one until `length_ms`. Neighbours of one name become one.
-pub fn successive<'a>(beginnings: impl Iterator<Item = (u64, &'a str)>, length_ms: u64) -> Vec<Band> {
+/// Bands that each last until the next one begins, the last one until `length_ms`. Neighbours of
+/// one name become one.
+pub fn successive<'a>(
+    beginnings: impl Iterator<Item = (u64, &'a str)>,
+    length_ms: u64,
+) -> Vec<Band> {
     let mut beginnings: Vec<_> = beginnings.collect();
     beginnings.sort_by_key(|(at_ms, _)| *at_ms);
     beginnings.dedup_by_key(|(_, name)| *name);
     let ends = beginnings.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([length_ms]);
     let bands = beginnings.iter().zip(ends);
-    bands.map(|(&(from_ms, name), to_ms)| Band { from_ms, to_ms, name: name.into(), title: name.into() }).collect()
+    bands
+        .map(|(&(from_ms, name), to_ms)| Band {
+            from_ms,
+            to_ms,
+            name: name.into(),
+            title: name.into(),
+        })
+        .collect()
 }

@@ -10,9 +10,10 @@
 //! | operator | look at the minions that fit its patterns; start, hold and end jobs: functions *and* minions that fit them; push where it is told |
 //! | admin | everything |
 //!
-//! **Invariants.** Nothing is allowed by absence: a grant of an operator without functions or without targets allows nothing,
-//! and a job with an empty target set is outside of every grant. What a job reaches is decided by the minions that it is for, one by one,
-//! never by comparing what the operator wrote with a pattern.
+//! **Invariants.** Nothing is allowed by absence: a grant of an operator without functions or
+//! without targets allows nothing, and a job with an empty target set is outside of every grant.
+//! What a job reaches is decided by the minions that it is for, one by one, never by comparing what
+//! the operator wrote with a pattern.
 
 mod call;
 pub mod proof;
@@ -32,11 +33,12 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Most patterns of one kind in a grant: every minion of a job is held against each of them, in apply.
+/// Most patterns of one kind in a grant: every minion of a job is held against each of them, in
+/// apply.
 pub const PATTERNS_MAX: usize = 64;
 
-/// Most steps that all globs of one kind in a grant may take for one name, in the worst case. Reads match them against every minion,
-/// without a budget of their own.
+/// Most steps that all globs of one kind in a grant may take for one name, in the worst case. Reads
+/// match them against every minion, without a budget of their own.
 const GLOB_STEPS_MAX: u64 = 32_000;
 
 /// What patterns of minions are called.
@@ -49,7 +51,9 @@ pub const TOKEN_PREFIX: &str = "slt_";
 pub const TOKEN_CHARS: usize = TOKEN_PREFIX.len() + 16 + 1 + 64;
 
 /// What a caller may do, in general. Ordered: who may more is larger.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// Looks.
@@ -81,7 +85,9 @@ impl FromStr for Role {
     type Err = AccessError;
 
     fn from_str(text: &str) -> Result<Self, AccessError> {
-        let known = [Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|role| role.as_str() == text);
+        let known = [Self::Viewer, Self::Operator, Self::Admin]
+            .into_iter()
+            .find(|role| role.as_str() == text);
         known.ok_or_else(|| AccessError::Role(shown(text)))
     }
 }
@@ -93,34 +99,51 @@ pub enum AccessError {
     #[error("{0:?} is no role: use viewer, operator or admin")]
     Role(String),
     /// No id of a token.
-    #[error("{0:?} is no id of a token: it is 16 hexadecimal digits, as `saltern token list` shows them")]
+    #[error(
+        "{0:?} is no id of a token: it is 16 hexadecimal digits, \
+         as `saltern token list` shows them"
+    )]
     Id(String),
     /// No token. The text is not repeated: it may be one with a slip.
-    #[error("this is no API token: it is slt_, 16 hexadecimal digits, _ and 64 more; copy it whole")]
+    #[error(
+        "this is no API token: it is slt_, 16 hexadecimal digits, _ and 64 more; copy it whole"
+    )]
     Token,
     /// No name for a token.
     #[error("{0:?} cannot name a token: use 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ @ and -")]
     Name(String),
     /// An operator who could do nothing.
-    #[error("an operator needs at least one pattern of {0}: without any it may do nothing; '*' is all of them")]
+    #[error(
+        "an operator needs at least one pattern of {0}: without any it may do nothing; \
+         '*' is all of them"
+    )]
     Empty(&'static str),
     /// Patterns for a role that takes none.
     #[error("the role {0} has no patterns of {1}: leave them out, or make it an operator")]
     Idle(Role, &'static str),
     /// Too many patterns.
-    #[error("{0} patterns of {1} are too many: at most {PATTERNS_MAX}; put some together with *, ? and [...]")]
+    #[error(
+        "{0} patterns of {1} are too many: at most {PATTERNS_MAX}; \
+         put some together with *, ? and [...]"
+    )]
     Many(usize, &'static str),
     /// A pattern that can match nothing.
     #[error("{0:?} is no pattern of {1}: use 1 to {2} bytes without spaces")]
     Pattern(String, &'static str, usize),
     /// A pattern of an argument that cannot be compiled.
-    #[error("{0:?} is no regular expression, or too large a one: close its brackets, and use no look-around")]
+    #[error(
+        "{0:?} is no regular expression, or too large a one: close its brackets, \
+         and use no look-around"
+    )]
     Regex(String),
     /// Patterns that are too expensive together.
     #[error("the patterns of {0} are too expensive: they need {1}; use fewer or simpler ones")]
     Cost(&'static str, OverBudget),
     /// A pattern of pushes that can match nothing.
-    #[error("{0:?} is no right to push: write files/ or pillar/ and a glob of environments, with + first for force")]
+    #[error(
+        "{0:?} is no right to push: write files/ or pillar/ and a glob of environments, \
+         with + first for force"
+    )]
     Push(String),
 }
 
@@ -140,11 +163,12 @@ pub struct Grant {
     /// Of an operator: functions that it may run with certain arguments only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<CallPattern>,
-    /// Of an operator: globs of the minions that it may reach and read about. Of a viewer: of those that it may read about; none for
-    /// all.
+    /// Of an operator: globs of the minions that it may reach and read about. Of a viewer: of those
+    /// that it may read about; none for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
-    /// Of an operator: where it may push, as `files/base` or `pillar/dev-*`; with `+` first, also by force.
+    /// Of an operator: where it may push, as `files/base` or `pillar/dev-*`; with `+` first, also
+    /// by force.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub push: Vec<String>,
 }
@@ -153,7 +177,10 @@ pub struct Grant {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The role is too small.
-    #[error("this needs the role {needs}, and {who} has the role {has}: ask an admin for a token that may")]
+    #[error(
+        "this needs the role {needs}, and {who} has the role {has}: \
+         ask an admin for a token that may"
+    )]
     Role {
         /// Who asked.
         who: String,
@@ -163,7 +190,10 @@ pub enum Denied {
         needs: Role,
     },
     /// No pattern of functions fits.
-    #[error("{who} may not run {function}: its functions are {allowed}; ask an admin for a token that may")]
+    #[error(
+        "{who} may not run {function}: its functions are {allowed}; \
+         ask an admin for a token that may"
+    )]
     Function {
         /// Who asked.
         who: String,
@@ -174,7 +204,8 @@ pub enum Denied {
     },
     /// No pattern of arguments fits.
     #[error(
-        "{who} may not run {function} with these arguments: it may run {allowed}; ask an admin for a token that may"
+        "{who} may not run {function} with these arguments: it may run {allowed}; \
+         ask an admin for a token that may"
     )]
     Arguments {
         /// Who asked.
@@ -186,7 +217,8 @@ pub enum Denied {
     },
     /// A minion is outside of the patterns of targets.
     #[error(
-        "{who} may not reach {minion}: its targets are {allowed}; narrow the target, or ask an admin for a token that may"
+        "{who} may not reach {minion}: its targets are {allowed}; \
+         narrow the target, or ask an admin for a token that may"
     )]
     Target {
         /// Who asked.
@@ -198,7 +230,8 @@ pub enum Denied {
     },
     /// The patterns could not be checked within the budget.
     #[error(
-        "checking this job against the patterns of {who} needs {over}: pass shorter arguments, target fewer minions, or ask an admin for a token with simpler patterns"
+        "checking this job against the patterns of {who} needs {over}: pass shorter arguments, \
+         target fewer minions, or ask an admin for a token with simpler patterns"
     )]
     Cost {
         /// Who asked.
@@ -207,7 +240,10 @@ pub enum Denied {
         over: OverBudget,
     },
     /// No pattern of pushes fits.
-    #[error("{who} may not {verb} here: its rights to push are {has}; ask an admin for a token with --push {needs}")]
+    #[error(
+        "{who} may not {verb} here: its rights to push are {has}; \
+         ask an admin for a token with --push {needs}"
+    )]
     Push {
         /// Who asked.
         who: String,
@@ -229,7 +265,13 @@ pub enum Denied {
 impl Grant {
     /// `role` without any pattern.
     pub fn of(role: Role) -> Self {
-        Self { role, functions: Vec::new(), calls: Vec::new(), targets: Vec::new(), push: Vec::new() }
+        Self {
+            role,
+            functions: Vec::new(),
+            calls: Vec::new(),
+            targets: Vec::new(),
+            push: Vec::new(),
+        }
     }
 
     /// Everything.
@@ -256,11 +298,15 @@ impl Grant {
         }
         let mut budget = Budget::full();
         self.calls.iter().try_for_each(|pattern| pattern.check(&mut budget))?;
-        let lists =
-            [("functions", &self.functions, FUNCTION_NAME_BYTES_MAX), (TARGETS, &self.targets, MINION_ID_BYTES_MAX)];
+        let lists = [
+            ("functions", &self.functions, FUNCTION_NAME_BYTES_MAX),
+            (TARGETS, &self.targets, MINION_ID_BYTES_MAX),
+        ];
         for (what, patterns, bytes_max) in lists {
             match self.role {
-                Role::Operator if patterns.is_empty() && (what == TARGETS || self.calls.is_empty()) => {
+                Role::Operator
+                    if patterns.is_empty() && (what == TARGETS || self.calls.is_empty()) =>
+                {
                     return Err(AccessError::Empty(what));
                 }
                 Role::Operator => {}
@@ -272,12 +318,14 @@ impl Grant {
                 return Err(AccessError::Many(patterns.len(), what));
             }
             let good = |text: &&String| {
-                (1..=bytes_max).contains(&text.len()) && !text.chars().any(|c| c.is_whitespace() || c.is_control())
+                (1..=bytes_max).contains(&text.len())
+                    && !text.chars().any(|c| c.is_whitespace() || c.is_control())
             };
             if let Some(wrong) = patterns.iter().find(|text| !good(text)) {
                 return Err(AccessError::Pattern(shown(wrong), what, bytes_max));
             }
-            let steps: u64 = patterns.iter().map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
+            let steps: u64 =
+                patterns.iter().map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
             if steps > GLOB_STEPS_MAX {
                 return Err(AccessError::Cost(what, OverBudget::Steps(GLOB_STEPS_MAX)));
             }
@@ -299,11 +347,16 @@ impl Grant {
 
     /// Whether `who`, to whom this was given, has at least the role `needs`.
     pub fn require(&self, who: &str, needs: Role) -> Result<(), Denied> {
-        if self.role >= needs { Ok(()) } else { Err(Denied::Role { who: who.into(), has: self.role, needs }) }
+        if self.role >= needs {
+            Ok(())
+        } else {
+            Err(Denied::Role { who: who.into(), has: self.role, needs })
+        }
     }
 
-    /// Whether `who`, the holder of this grant, may make `call` on all of `minions`. A limited operator may not submit a job with an
-    /// empty target set, which would pass the check of each minion vacuously.
+    /// Whether `who`, the holder of this grant, may make `call` on all of `minions`. A limited
+    /// operator may not submit a job with an empty target set, which would pass the check of each
+    /// minion vacuously.
     pub fn may_run<'a>(
         &self,
         who: &str,
@@ -321,14 +374,20 @@ impl Grant {
         for minion in minions {
             is_empty = false;
             let fits = match minion {
-                Some(minion) => {
-                    any_within(who, globs.iter().map(|glob| glob.matches_within(minion.as_str(), &mut budget)))?
-                }
+                Some(minion) => any_within(
+                    who,
+                    globs.iter().map(|glob| glob.matches_within(minion.as_str(), &mut budget)),
+                )?,
                 None => false,
             };
             if !fits {
-                let minion = minion.map_or_else(|| "a minion without a name".into(), MinionId::to_string);
-                return Err(Denied::Target { who: who.into(), minion, allowed: list(&self.targets) });
+                let minion =
+                    minion.map_or_else(|| "a minion without a name".into(), MinionId::to_string);
+                return Err(Denied::Target {
+                    who: who.into(),
+                    minion,
+                    allowed: list(&self.targets),
+                });
             }
         }
         if is_empty {
@@ -346,11 +405,16 @@ impl Grant {
     fn may_call(&self, who: &str, call: &Invocation, budget: &mut Budget) -> Result<(), Denied> {
         let who = who.to_owned();
         let function = shown(&call.function);
-        let patterns: Vec<&CallPattern> = self.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
-        if patterns.is_empty() && !self.functions.iter().any(|glob| Glob::new(glob).matches(&call.function)) {
+        let patterns: Vec<&CallPattern> =
+            self.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
+        if patterns.is_empty()
+            && !self.functions.iter().any(|glob| Glob::new(glob).matches(&call.function))
+        {
             return Err(Denied::Function { who, function, allowed: list(&self.runnable()) });
         }
-        if !patterns.is_empty() && !any_within(&who, patterns.iter().map(|pattern| pattern.allows(call, budget)))? {
+        if !patterns.is_empty()
+            && !any_within(&who, patterns.iter().map(|pattern| pattern.allows(call, budget)))?
+        {
             let allowed: Vec<String> = patterns.iter().map(ToString::to_string).collect();
             return Err(Denied::Arguments { who, function, allowed: list(&allowed) });
         }
@@ -359,7 +423,10 @@ impl Grant {
 }
 
 /// Returns whether any pattern fits. Denies `who` if the budget runs out before one does.
-fn any_within(who: &str, mut answers: impl Iterator<Item = Result<bool, OverBudget>>) -> Result<bool, Denied> {
+fn any_within(
+    who: &str,
+    mut answers: impl Iterator<Item = Result<bool, OverBudget>>,
+) -> Result<bool, Denied> {
     let decisive = answers.find(|answer| *answer != Ok(false));
     decisive.unwrap_or(Ok(false)).map_err(|over| Denied::Cost { who: who.into(), over })
 }
@@ -376,7 +443,9 @@ impl Sight {
 
     /// Whether that of `minion` is among it.
     pub fn has(&self, minion: &MinionId) -> bool {
-        self.0.as_ref().is_none_or(|patterns| patterns.iter().any(|(_, glob)| glob.matches(minion.as_str())))
+        self.0
+            .as_ref()
+            .is_none_or(|patterns| patterns.iter().any(|(_, glob)| glob.matches(minion.as_str())))
     }
 }
 
@@ -458,7 +527,8 @@ impl ApiToken {
         Self { id: TokenId(id), secret }
     }
 
-    /// What the truth holds of it. It checks the token and proofs of it ([`crate::access::proof`]), and makes neither.
+    /// What the truth holds of it. It checks the token and proofs of it ([`crate::access::proof`]),
+    /// and makes neither.
     pub fn public_key(&self) -> PublicKey {
         public_key_of(&self.text())
     }
@@ -492,19 +562,22 @@ impl FromStr for ApiToken {
 
 /// Refuses a text that cannot name a token.
 pub fn check_name(name: &str) -> Result<(), AccessError> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'@' | b'-');
+    let allowed =
+        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'@' | b'-');
     let sized = (1..=NAME_BYTES_MAX).contains(&name.len());
     if sized && name.bytes().all(allowed) { Ok(()) } else { Err(AccessError::Name(shown(name))) }
 }
 
-/// On whose behalf a command is proposed. It travels with the command, so that every replica decides alike.
+/// On whose behalf a command is proposed. It travels with the command, so that every replica
+/// decides alike.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actor {
     /// Its name: of the token, or of the user of the master's machine.
     pub name: String,
     /// The role that it had where it asked. With a token, the truth's own record of that decides.
     pub role: Role,
-    /// The token that it showed. `None`: the master itself vouches for it (its socket's peer, its bootstrap token).
+    /// The token that it showed. `None`: the master itself vouches for it (its socket's peer, its
+    /// bootstrap token).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
 }

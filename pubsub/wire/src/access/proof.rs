@@ -4,8 +4,9 @@
 //!   token's text ─▶ an ed25519 key ─▶ signs the TLS connection's channel binding ─▶ Authorization: Saltern-Proof [ID.]SIGNATURE
 //! ```
 //!
-//! A removed master keeps its certificate, so a client cannot tell it from a real one. But a proof that it receives is valid on that
-//! connection only, and its disk holds only the tokens' public keys. This works without a quorum.
+//! A removed master keeps its certificate, so a client cannot tell it from a real one. But a proof
+//! that it receives is valid on that connection only, and its disk holds only the tokens' public
+//! keys. This works without a quorum.
 
 use crate::access::{ApiToken, TokenId};
 use crate::crypto::{Identity, PublicKey, Signature};
@@ -24,7 +25,8 @@ const CONTEXT: &str = "saltern token proof";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChannelBinding(pub [u8; 32]);
 
-/// That the client of one connection has a token. Its `Display` is the value of the header `Authorization`.
+/// That the client of one connection has a token. Its `Display` is the value of the header
+/// `Authorization`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TokenProof {
     /// Which token; `None` for a master's bootstrap token.
@@ -41,7 +43,8 @@ impl TokenProof {
 
     /// Reads the value of the header `Authorization`, if it is a proof.
     pub fn parse(header: &str) -> Option<Self> {
-        let (_, proof) = header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case(SCHEME))?;
+        let (_, proof) =
+            header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case(SCHEME))?;
         let (id, signature) = match proof.split_once('.') {
             Some((id, signature)) => (Some(id.parse().ok()?), signature),
             None => (None, proof),
@@ -82,11 +85,15 @@ mod tests {
         let token = ApiToken::from_random([7; 40]);
         let here = ChannelBinding([1; 32]);
         for (text, id) in [(token.text(), Some(token.id)), ("bootstrap".into(), None)] {
-            let proof = TokenProof::parse(&TokenProof::new(&text, &here).to_string()).expect("a proof");
+            let proof =
+                TokenProof::parse(&TokenProof::new(&text, &here).to_string()).expect("a proof");
             assert!(proof.id == id && proof.proves(&public_key_of(&text), &here));
             assert!(!proof.proves(&public_key_of(&text), &ChannelBinding([2; 32])));
             assert!(!proof.proves(&public_key_of("another"), &here));
         }
-        assert_eq!(["", "Bearer x", "Saltern-Proof ", "Saltern-Proof ."].map(TokenProof::parse), [None; 4]);
+        assert_eq!(
+            ["", "Bearer x", "Saltern-Proof ", "Saltern-Proof ."].map(TokenProof::parse),
+            [None; 4]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The right to push. No pattern of functions implies it: a pushed tree runs as root on every minion that applies it.
+//! The right to push. No pattern of functions implies it: a pushed tree runs as root on every
+//! minion that applies it.
 
 use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, list, shown};
 use crate::files::{Environment, TreeKind};
@@ -22,16 +23,29 @@ impl<'a> PushPattern<'a> {
 }
 
 impl Grant {
-    /// Whether `who`, the holder of this grant, may push to `environment`; with `force`, also drop what was pushed before.
-    pub fn may_push(&self, who: &str, tree: TreeKind, environment: &Environment, force: bool) -> Result<(), Denied> {
+    /// Whether `who`, the holder of this grant, may push to `environment`; with `force`, also drop
+    /// what was pushed before.
+    pub fn may_push(
+        &self,
+        who: &str,
+        tree: TreeKind,
+        environment: &Environment,
+        force: bool,
+    ) -> Result<(), Denied> {
         let allows = |pattern: PushPattern| {
-            (pattern.force || !force) && Glob::new(pattern.environments).matches(environment.as_str())
+            (pattern.force || !force)
+                && Glob::new(pattern.environments).matches(environment.as_str())
         };
         if self.role == Role::Admin || self.push_patterns(tree).any(allows) {
             return Ok(());
         }
         let (verb, sign) = if force { ("force a push", "+") } else { ("push", "") };
-        Err(Denied::Push { who: who.into(), verb, needs: format!("{sign}{tree}/{environment}"), has: list(&self.push) })
+        Err(Denied::Push {
+            who: who.into(),
+            verb,
+            needs: format!("{sign}{tree}/{environment}"),
+            has: list(&self.push),
+        })
     }
 
     /// Whether its holder may push to any environment of `tree`.
@@ -51,6 +65,9 @@ impl Grant {
     }
 
     fn push_patterns(&self, tree: TreeKind) -> impl Iterator<Item = PushPattern<'_>> {
-        self.push.iter().filter_map(|text| PushPattern::parse(text)).filter(move |pattern| pattern.tree == tree)
+        self.push
+            .iter()
+            .filter_map(|text| PushPattern::parse(text))
+            .filter(move |pattern| pattern.tree == tree)
     }
 }

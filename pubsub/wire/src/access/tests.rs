@@ -19,7 +19,15 @@ fn a_token_is_read_as_it_was_written_and_nothing_else_is_one() {
     assert_eq!(text.parse::<ApiToken>(), Ok(token.clone()));
     assert!(!format!("{token:?}").contains(&"ab".repeat(9)), "{token:?}");
     assert_ne!(token.public_key(), ApiToken::from_random([0xac; 40]).public_key());
-    for wrong in ["", "slt_", "slt__", &text[1..], &text[..text.len() - 1], &format!("{text}0"), &text.to_uppercase()] {
+    for wrong in [
+        "",
+        "slt_",
+        "slt__",
+        &text[1..],
+        &text[..text.len() - 1],
+        &format!("{text}0"),
+        &text.to_uppercase(),
+    ] {
         assert_eq!(wrong.parse::<ApiToken>(), Err(AccessError::Token), "{wrong}");
     }
     for wrong in ["", "12", "abababababababaB", "zzzzzzzzzzzzzzzz", "abababababababab00"] {
@@ -38,8 +46,14 @@ fn an_invalid_grant_is_refused() {
         (operator(&["*"], &["web 1"]), "\"web 1\" is no pattern of targets"),
         (operator(&[&long], &["*"]), "1 to 128"),
         (operator(&["*"], &many), "65 patterns of targets are too many: at most"),
-        (Grant { role: Role::Admin, ..operator(&[], &["*"]) }, "role admin has no patterns of targets"),
-        (Grant { role: Role::Viewer, ..operator(&["*"], &[]) }, "role viewer has no patterns of functions"),
+        (
+            Grant { role: Role::Admin, ..operator(&[], &["*"]) },
+            "role admin has no patterns of targets",
+        ),
+        (
+            Grant { role: Role::Viewer, ..operator(&["*"], &[]) },
+            "role viewer has no patterns of functions",
+        ),
     ] {
         let error = grant.check().expect_err(words).to_string();
         assert!(error.contains(words), "{error}");
@@ -57,11 +71,17 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
     let db = id("db-1");
     let grant = operator(&["test.*", "state.apply"], &["web-*"]);
     let asks = |function: &str, minions: &[Option<&MinionId>]| {
-        grant.may_run("ci", &call(function), minions.iter().copied()).map_err(|denied| denied.to_string())
+        grant
+            .may_run("ci", &call(function), minions.iter().copied())
+            .map_err(|denied| denied.to_string())
     };
     assert_eq!(asks("test.ping", &[Some(&web)]), Ok(()));
     for (function, minions, words) in [
-        ("cmd.run", vec![Some(&web)], "ci may not run cmd.run: its functions are test.*, state.apply"),
+        (
+            "cmd.run",
+            vec![Some(&web)],
+            "ci may not run cmd.run: its functions are test.*, state.apply",
+        ),
         ("state.apply2", vec![Some(&web)], "may not run state.apply2"),
         ("test.ping", vec![Some(&web), Some(&db)], "ci may not reach db-1: its targets are web-*"),
         ("test.ping", vec![None], "a minion without a name"),
@@ -72,7 +92,10 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
     }
     let none = Grant { targets: Vec::new(), ..grant.clone() };
     for minions in [vec![], vec![Some(&web)]] {
-        assert!(none.may_run("ci", &call("test.ping"), minions.into_iter()).is_err(), "no targets are not all targets");
+        assert!(
+            none.may_run("ci", &call("test.ping"), minions.into_iter()).is_err(),
+            "no targets are not all targets"
+        );
     }
     assert!(Grant::viewer().may_run("eve", &call("test.ping"), [Some(&web)].into_iter()).is_err());
     assert_eq!(Grant::admin().may_run("root", &call("cmd.run"), [].into_iter()), Ok(()));

@@ -121,10 +121,11 @@ impl StateSummary {
         self.cause.is_some_and(Cause::is_drift)
     }
 
-    /// Its comment, unless its changes say it all, and its changes: at most so many lines. Those of a diff keep their signs.
+    /// Its comment, unless its changes say it all, and its changes: at most so many lines. Those of
+    /// a diff keep their signs.
     pub fn details(&self, lines_max: usize) -> Vec<String> {
-        let is_plain =
-            !self.status.is_failure() && ["diff", "newfile"].iter().any(|key| self.changes.get(key).is_some());
+        let is_plain = !self.status.is_failure()
+            && ["diff", "newfile"].iter().any(|key| self.changes.get(key).is_some());
         let comment = self.comment.lines().filter(|_| !is_plain).map(str::to_owned);
         comment.chain(flatten(String::new(), &self.changes)).take(lines_max).collect()
     }
@@ -133,9 +134,11 @@ impl StateSummary {
 impl Changes {
     /// The revisions, for people: `files/base 1a2b3c4d5e6f`.
     pub fn revisions_in_words(&self) -> String {
-        let trees = [("files", &self.revisions.files), ("pillar", &self.revisions.pillar)].into_iter();
-        let all = trees
-            .flat_map(|(tree, all)| all.iter().map(move |(name, id)| format!("{tree}/{name} {:.12}", id.to_string())));
+        let trees =
+            [("files", &self.revisions.files), ("pillar", &self.revisions.pillar)].into_iter();
+        let all = trees.flat_map(|(tree, all)| {
+            all.iter().map(move |(name, id)| format!("{tree}/{name} {:.12}", id.to_string()))
+        });
         all.collect::<Vec<_>>().join(", ")
     }
 }
@@ -143,12 +146,16 @@ impl Changes {
 /// A line for each value, behind the keys that lead to it.
 fn flatten(path: String, value: &Value) -> Box<dyn Iterator<Item = String> + '_> {
     match value {
-        Value::Object(map) => {
-            Box::new(map.iter().flat_map(move |(key, value)| flatten(format!("{path:.200}{key:.200}: "), value)))
-        }
+        Value::Object(map) => Box::new(
+            map.iter()
+                .flat_map(move |(key, value)| flatten(format!("{path:.200}{key:.200}: "), value)),
+        ),
         Value::String(text) if path == "diff: " || text.contains('\n') => {
             let head = (path != "diff: ").then(|| path.trim_end().to_owned());
-            Box::new(head.into_iter().chain(text.trim_start_matches("--- \n+++ \n").lines().map(str::to_owned)))
+            Box::new(
+                head.into_iter()
+                    .chain(text.trim_start_matches("--- \n+++ \n").lines().map(str::to_owned)),
+            )
         }
         Value::String(text) => Box::new((!text.is_empty()).then(|| path + text).into_iter()),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => {

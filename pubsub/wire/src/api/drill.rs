@@ -6,14 +6,15 @@
 //!   end                                              reverts everything and gives the lease back
 //! ```
 //!
-//! A change to the whole cluster (a key rejected, a master drained) is not local to one master. Before making it, the drill tells every
-//! master how to undo it ([`UndoList`]); masters that lose their coordinator undo it themselves.
+//! A change to the whole cluster (a key rejected, a master drained) is not local to one master.
+//! Before making it, the drill tells every master how to undo it ([`UndoList`]); masters that lose
+//! their coordinator undo it themselves.
 //!
-//! Each request is for the master that is asked, and for no other: `POST /v1/drill`. Reports are another matter:
-//! [`super::drills`].
+//! Each request is for the master that is asked, and for no other: `POST /v1/drill`. Reports are
+//! another matter: [`super::drills`].
 
 use crate::crypto::Fingerprint;
-use crate::id::{MinionId, LogIndex};
+use crate::id::{LogIndex, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -25,10 +26,12 @@ pub const LEASE_MS_MAX: u64 = 60_000;
 /// Shortest lease, in milliseconds: a coordinator on a busy machine renews in time.
 pub const LEASE_MS_MIN: u64 = 1_000;
 
-/// Longest time that one fault may last, in milliseconds: a drill is an hour's matter, its faults are a quarter's.
+/// Longest time that one fault may last, in milliseconds: a drill is an hour's matter, its faults
+/// are a quarter's.
 pub const FAULT_MS_MAX: u64 = 15 * 60_000;
 
-/// Longest time for which a master is down or frozen, in milliseconds: no request can bring it back earlier.
+/// Longest time for which a master is down or frozen, in milliseconds: no request can bring it back
+/// earlier.
 pub const DOWN_MS_MAX: u64 = 5 * 60_000;
 
 /// Longest delay of a message, in milliseconds.
@@ -160,7 +163,9 @@ impl fmt::Display for Undo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Undrain { master } => write!(f, "saltern cluster undrain {master}"),
-            Self::Accept { minion, .. } => write!(f, "saltern key accept --include-decided {minion}"),
+            Self::Accept { minion, .. } => {
+                write!(f, "saltern key accept --include-decided {minion}")
+            }
         }
     }
 }
@@ -260,7 +265,8 @@ pub struct FaultView {
 pub struct DrillView {
     /// Whether the cluster allows drills at all.
     pub allowed: bool,
-    /// When this process began to be a master, in microseconds since the epoch by its own clock: another figure, another life.
+    /// When this process began to be a master, in microseconds since the epoch by its own clock:
+    /// another figure, another life.
     #[serde(default)]
     pub started_us: u64,
     /// The drill that it takes part in.
@@ -269,13 +275,16 @@ pub struct DrillView {
     /// What it suffers.
     #[serde(default)]
     pub faults: Vec<FaultView>,
-    /// What it would undo for the whole cluster if its coordinator vanished, or is about to undo because that happened.
+    /// What it would undo for the whole cluster if its coordinator vanished, or is about to undo
+    /// because that happened.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_undos: Vec<Undo>,
-    /// Minions that work through it although it knows that their keys are not accepted (any more): none, for longer than a moment.
+    /// Minions that work through it although it knows that their keys are not accepted (any more):
+    /// none, for longer than a moment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unaccepted_minions: Vec<MinionId>,
-    /// How often it reverted faults by itself since it started: its coordinator had vanished, or their time was over.
+    /// How often it reverted faults by itself since it started: its coordinator had vanished, or
+    /// their time was over.
     #[serde(default)]
     pub auto_reverts: u64,
     /// The hash of its state at some of its newest entries: entry and hash, oldest first.
@@ -290,8 +299,8 @@ pub struct DrillView {
     /// Room on its disk, in hundredths of the reserve.
     #[serde(default)]
     pub free_space_percent: u64,
-    /// A digest of all replicated settings but the canary, and of the master list's version: two reports with the same are of
-    /// the same configuration.
+    /// A digest of all replicated settings but the canary, and of the master list's version: two
+    /// reports with the same are of the same configuration.
     #[serde(default)]
     pub digest: String,
 }

@@ -17,7 +17,8 @@ pub const REPORT_BYTES_MAX: u64 = crate::limits::API_BODY_BYTES_MAX as u64;
 /// Longest name of a report, in bytes.
 const NAME_BYTES_MAX: usize = 96;
 
-/// The name of a report, `[a-z0-9][a-z0-9._-]*`, best `YYYYMMDD-hhmmss-scenario`: they are sorted by it, and the oldest go first.
+/// The name of a report, `[a-z0-9][a-z0-9._-]*`, best `YYYYMMDD-hhmmss-scenario`: they are sorted
+/// by it, and the oldest go first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct ReportName(String);
@@ -25,7 +26,8 @@ pub struct ReportName(String);
 /// Why a text names no report.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} names no report: use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', '_' and '-', the first a letter or digit"
+    "{0:?} names no report: use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', '_' and '-', \
+     the first a letter or digit"
 )]
 pub struct ReportNameError(String);
 

@@ -49,15 +49,23 @@ impl ApiErrorCode {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Invalid => "correct the request: /v1/openapi.json says what is taken",
-            Self::Denied => "send a valid token (`saltern token create` makes one), or ask on a master's unix socket",
+            Self::Denied => {
+                "send a valid token (`saltern token create` makes one), \
+                 or ask on a master's unix socket"
+            }
             Self::Forbidden => "ask an admin for a token whose role and patterns allow this",
             Self::NotFound => "list what exists, and use a name from that list",
             Self::NoMatch => "name minions that are accepted: `saltern minion list` shows them",
             Self::NoQuorum => {
-                "nothing was written: try again, or see with `saltern cluster status` which masters are missing"
+                "nothing was written: try again, or see with `saltern cluster status` which \
+                 masters are missing"
             }
-            Self::Unknown => "repeat the request under the same saltern-request: it is not carried out twice",
-            Self::Busy => "wait for the seconds in Retry-After and ask again, or ask another master",
+            Self::Unknown => {
+                "repeat the request under the same saltern-request: it is not carried out twice"
+            }
+            Self::Busy => {
+                "wait for the seconds in Retry-After and ask again, or ask another master"
+            }
             Self::Conflict => "read the current state, and decide again",
             Self::Internal => "see this master's log; another master may answer meanwhile",
         }
@@ -119,9 +127,15 @@ mod tests {
     #[test]
     fn every_failure_has_a_status_and_a_remedy_of_its_own() {
         let mut remedies = std::collections::BTreeSet::new();
-        for code in [Invalid, NotFound, NoMatch, NoQuorum, Unknown, Busy, Denied, Forbidden, Conflict, Internal] {
+        for code in [
+            Invalid, NotFound, NoMatch, NoQuorum, Unknown, Busy, Denied, Forbidden, Conflict,
+            Internal,
+        ] {
             let ApiError { remedy, .. } = ApiError::new(code, "what it was");
-            assert!(remedy.len() > 20 && remedies.insert(remedy) && (400..600).contains(&code.status()), "{code:?}");
+            assert!(
+                remedy.len() > 20 && remedies.insert(remedy) && (400..600).contains(&code.status()),
+                "{code:?}"
+            );
         }
     }
 }

@@ -61,7 +61,8 @@ pub struct PushOffer {
 pub struct PushNeeds {
     /// The offered objects that this master lacks.
     pub missing: Vec<ObjectId>,
-    /// The layer of the directory that was pushed last. The push names it, and is refused if another one came in between.
+    /// The layer of the directory that was pushed last. The push names it, and is refused if
+    /// another one came in between.
     pub replaces: Option<ObjectId>,
 }
 

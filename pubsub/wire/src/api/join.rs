@@ -1,10 +1,11 @@
-//! How a machine becomes a master: the token that an operator makes, what the machine asks with it, and what it is given.
+//! How a machine becomes a master: the token that an operator makes, what the machine asks with it,
+//! and what it is given.
 
 use crate::codec::encode;
 use crate::crypto::{Fingerprint, Identity, PublicKey, Signature, SignatureError, Signed};
 use crate::id::{ClusterId, MasterId};
 use crate::io::Address;
-use crate::master::{Certificate, MasterList, Endpoints};
+use crate::master::{Certificate, Endpoints, MasterList};
 use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -84,7 +85,8 @@ pub struct JoinRequest {
     pub secret: JoinSecret,
     /// Who wants to join.
     pub joiner: Joiner,
-    /// Made with the joiner's key, over the secret and the joiner: a public key alone proves no identity.
+    /// Made with the joiner's key, over the secret and the joiner: a public key alone proves no
+    /// identity.
     pub signature: Signature,
 }
 
@@ -143,12 +145,17 @@ mod tests {
         let own = Identity::from_seed([1; 32]);
         let other = Identity::from_seed([2; 32]);
         let address = |port| Address::new("m2.example", port);
-        let endpoints =
-            Endpoints { fanout: address(4505), session: address(4506), mesh: address(4510), api: address(4511) };
+        let endpoints = Endpoints {
+            fanout: address(4505),
+            session: address(4506),
+            mesh: address(4510),
+            api: address(4511),
+        };
         let name = "m2".to_owned();
         let region = "eu".to_owned();
         let zone = "a".to_owned();
-        let joiner = Joiner { name, public_key: own.public_key(), endpoints, region, zone, level: 1 };
+        let joiner =
+            Joiner { name, public_key: own.public_key(), endpoints, region, zone, level: 1 };
         let secret = JoinSecret("00".repeat(16));
         let request = JoinRequest::new(secret.clone(), joiner.clone(), &own);
         assert_eq!(request.verify(), Ok(&joiner));

@@ -7,8 +7,9 @@
 //!   GET  /v1/cluster/secrets                             → Answer<SecretsView>
 //! ```
 //!
-//! A request with `dry_run` changes nothing and says what it would do. The other one names the master list that the plan was
-//! made upon: if the masters changed meanwhile it is refused, and the operator looks again.
+//! A request with `dry_run` changes nothing and says what it would do. The other one names the
+//! master list that the plan was made upon: if the masters changed meanwhile it is refused, and the
+//! operator looks again.
 
 use crate::id::MasterId;
 use schemars::JsonSchema;
@@ -51,7 +52,8 @@ pub struct MemberRequest {
     pub change: MemberChange,
     /// To whom: a name, or a number.
     pub master: String,
-    /// The (generation, version) of the master list that the plan was made upon. Without one, whatever stands now counts.
+    /// The (generation, version) of the master list that the plan was made upon. Without one,
+    /// whatever stands now counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_list: Option<(u64, u64)>,
     /// Whether only to say what would be done.
@@ -121,7 +123,8 @@ pub struct TransferAnswer {
     pub took_ms: u64,
 }
 
-/// The state secret, which seals every secret value of the truth. Says nothing of the secret itself.
+/// The state secret, which seals every secret value of the truth. Says nothing of the secret
+/// itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SecretsView {
     /// How often it was changed: the number of the one in force.
@@ -130,14 +133,16 @@ pub struct SecretsView {
     pub wanted: u64,
     /// Masters that are known to hold the one in force, by name.
     pub holders: Vec<String>,
-    /// Masters of the master list that are not known to hold it yet: they ask for it as soon as they are reached.
+    /// Masters of the master list that are not known to hold it yet: they ask for it as soon as
+    /// they are reached.
     pub missing: Vec<String>,
     /// Masters that were reported for dealing a wrong part of the CA's key.
     #[serde(default)]
     pub wrong_dealers: Vec<WrongDealer>,
 }
 
-/// A report that a master dealt a wrong part of the CA's key. It stands until one of the two masters is removed.
+/// A report that a master dealt a wrong part of the CA's key. It stands until one of the two
+/// masters is removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WrongDealer {
     /// The name of the master that dealt.

@@ -1,11 +1,13 @@
 //! The operator's API: JSON over HTTPS (port 4511) and over the unix socket, the same on both.
 //!
-//! The routes stand in `cluster/api/src/routes/table.rs`; a master describes them at `/v1/openapi.json`.
+//! The routes stand in `cluster/api/src/routes/table.rs`; a master describes them at
+//! `/v1/openapi.json`.
 //!
-//! Every query takes `revision=N` (read at least that far) and every answer carries one. Errors are `{"error": Failure}` with
-//! the HTTP status of [`ApiErrorCode::status`]. Writes take the header `saltern-request` (a [`crate::RequestId`]): a retry
-//! by the same caller under the same id finds the first answer, and another request under that id is refused.
-//! Any request takes the header `saltern-deadline-ms`: for how long the client waits.
+//! Every query takes `revision=N` (read at least that far) and every answer carries one. Errors are
+//! `{"error": Failure}` with the HTTP status of [`ApiErrorCode::status`]. Writes take the header
+//! `saltern-request` (a [`crate::RequestId`]): a retry by the same caller under the same id finds
+//! the first answer, and another request under that id is refused. Any request takes the header
+//! `saltern-deadline-ms`: for how long the client waits.
 
 mod audit;
 pub mod changes;
@@ -13,30 +15,32 @@ pub mod drill;
 pub mod drills;
 mod error;
 pub mod files;
+mod history;
 mod hold;
 mod join;
 pub mod member;
 pub mod moves;
 mod region;
 mod snapshot;
-mod history;
 mod token;
 
 pub use audit::AuditPage;
 pub use error::{ApiError, ApiErrorBody, ApiErrorCode};
+pub use history::{HistoryStep, HistoryStepKind, JobHistory};
 pub use hold::Killed;
-pub use join::{JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner};
+pub use join::{
+    JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner,
+};
 pub use region::{Candidate, Forecast, Outlook, RoundTrip, TimingStatus};
 pub use snapshot::BackupStatus;
-pub use history::{JobHistory, HistoryStepKind, HistoryStep};
 pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 
+use crate::batch::{Batch, BatchView};
 use crate::crypto::Fingerprint;
-use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal, LogIndex};
+use crate::id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal};
 use crate::job::Progress;
 use crate::key::KeyState;
 use crate::master::{Endpoints, MasterState};
-use crate::batch::{Batch, BatchView};
 use crate::target::Target;
 use crate::time::LogicalTime;
 use crate::{Map, Value};
@@ -47,15 +51,18 @@ use std::collections::BTreeMap;
 /// Header that names a write; 32 hexadecimal digits.
 pub const REQUEST_HEADER: &str = "saltern-request";
 
-/// Header that names the cluster for which a request is meant: the fingerprints of one or more CAs, separated by commas. A master
-/// with another CA refuses the request. Clients send it on the unix socket, where no certificate identifies the cluster.
+/// Header that names the cluster for which a request is meant: the fingerprints of one or more CAs,
+/// separated by commas. A master with another CA refuses the request. Clients send it on the unix
+/// socket, where no certificate identifies the cluster.
 pub const CA_HEADER: &str = "saltern-ca";
 
-/// Header that says for how many milliseconds the client waits: what is not begun by then is not done any more.
+/// Header that says for how many milliseconds the client waits: what is not begun by then is not
+/// done any more.
 pub const DEADLINE_HEADER: &str = "saltern-deadline-ms";
 
-/// A stream of server-sent events carries something at least this often, a comment if nothing else, in milliseconds: a client
-/// takes three times this long of silence for a frozen master and goes on at another.
+/// A stream of server-sent events carries something at least this often, a comment if nothing else,
+/// in milliseconds: a client takes three times this long of silence for a frozen master and goes on
+/// at another.
 pub const EVENTS_KEEPALIVE_MS: u64 = 3_000;
 
 /// Any answer: what was asked for, and how fresh it is.
@@ -66,7 +73,8 @@ pub struct Answer<T> {
     pub revision: LogIndex,
     /// The truth's time at that revision.
     pub as_of: LogicalTime,
-    /// Milliseconds since the master last had quorum contact, if its lease has passed: the answer may be old.
+    /// Milliseconds since the master last had quorum contact, if its lease has passed: the answer
+    /// may be old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_ms: Option<u64>,
     /// The name of the answering master.
@@ -110,7 +118,8 @@ pub enum KeySelection {
     Glob(String),
     /// The key with this fingerprint (a prefix of at least 8 digits that names one key only).
     Fingerprint(String),
-    /// The same among the keys of one id: machines that were copied with their data directory share a key.
+    /// The same among the keys of one id: machines that were copied with their data directory share
+    /// a key.
     Key {
         /// Whose key.
         minion: MinionId,
@@ -125,8 +134,8 @@ pub enum KeySelection {
 pub struct KeyDecision {
     /// Which keys.
     pub select: KeySelection,
-    /// Also take keys out of `rejected` or `denied` (accept), or `accepted` (reject). Without it, accept and reject take
-    /// pending keys only.
+    /// Also take keys out of `rejected` or `denied` (accept), or `accepted` (reject). Without it,
+    /// accept and reject take pending keys only.
     #[serde(default)]
     pub include_decided: bool,
 }
@@ -159,7 +168,8 @@ pub struct Submit {
     /// ([`crate::function::Invocation::from_raw_arguments`]).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub raw_arguments: Vec<String>,
-    /// How long minions may accept it, in milliseconds; the setting `job_ttl_ms` if absent. In a batch, from their turn on.
+    /// How long minions may accept it, in milliseconds; the setting `job_ttl_ms` if absent. In a
+    /// batch, from their turn on.
     #[serde(default)]
     pub ttl_ms: Option<u64>,
     /// How it goes to so many minions at a time; to all at once if absent.
@@ -255,10 +265,11 @@ pub struct ReturnView {
 pub struct Missing {
     /// Which minion.
     pub minion: MinionId,
-    /// Where it stands: held, waiting, accepted, expired, unreachable, cancelled, skipped or killed.
+    /// Where it stands: held, waiting, accepted, expired, unreachable, cancelled, skipped or
+    /// killed.
     pub state: Progress,
-    /// A sentence: `disconnected since …`, `delivered, still running`, `expired`, `key not accepted`, `its master is
-    /// unreachable`.
+    /// A sentence: `disconnected since …`, `delivered, still running`, `expired`,
+    /// `key not accepted`, `its master is unreachable`.
     pub reason: String,
     /// Whether the minion is connected. Absent if its connection has no bearing on the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -275,7 +286,8 @@ impl Missing {
         Self { minion, state, reason: reason.into(), presence: None, activity: None }
     }
 
-    /// An id that was named and is no accepted minion's; `key` is the state of its key by now, if it has one.
+    /// An id that was named and is no accepted minion's; `key` is the state of its key by now, if
+    /// it has one.
     pub fn unmatched(minion: MinionId, key: Option<KeyState>) -> Self {
         let reason = match key {
             None | Some(KeyState::Denied) => "no minion has this id",
@@ -312,7 +324,8 @@ pub struct JobView {
     pub coverage: Option<Coverage>,
 }
 
-/// One step of a running job, as a server-sent event. The event's name is the variant in snake case.
+/// One step of a running job, as a server-sent event. The event's name is the variant in snake
+/// case.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "event")]
 pub enum JobEvent {
@@ -326,7 +339,8 @@ pub enum JobEvent {
     },
     /// A minion will not return any more: expired, unreachable.
     Missing(Missing),
-    /// The turn of some minions has come, or the job was paused, resumed or ended: how it stands now.
+    /// The turn of some minions has come, or the job was paused, resumed or ended: how it stands
+    /// now.
     Batch(BatchView),
     /// Every targeted minion is settled. Last event of the stream.
     Done {
@@ -335,7 +349,8 @@ pub enum JobEvent {
     },
 }
 
-/// How many masters told of their sessions. What an answer says of who is connected covers no more than these.
+/// How many masters told of their sessions. What an answer says of who is connected covers no more
+/// than these.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Coverage {
     /// Masters whose sessions are counted.
@@ -399,19 +414,22 @@ pub struct MinionView {
     /// Program version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The shortest of the last few round trips of a ping to its master, in microseconds, as the minion measured them.
+    /// The shortest of the last few round trips of a ping to its master, in microseconds, as the
+    /// minion measured them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
     /// The newest job that is for it, among the newest ones that the truth holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_job: Option<JobId>,
-    /// When two agents were found at work under its key. Its jobs wait until an operator accepts that key again, or deletes it.
+    /// When two agents were found at work under its key. Its jobs wait until an operator accepts
+    /// that key again, or deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned: Option<LogicalTime>,
     /// What is wrong with its data directory, as it says itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_error: Option<String>,
-    /// Why it cannot reach its master's fan-out, as it says itself. It gets every job through its session instead.
+    /// Why it cannot reach its master's fan-out, as it says itself. It gets every job through its
+    /// session instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
     /// Why its kernel refuses the configured `tcp_congestion`, if it does.
@@ -453,7 +471,8 @@ pub struct ClusterStatus {
     pub jobs_open: u64,
     /// Orders masters' master lists.
     pub master_list: (u64, u64),
-    /// The cluster's feature level: it rises once every voter runs a version that knows the next one.
+    /// The cluster's feature level: it rises once every voter runs a version that knows the next
+    /// one.
     pub level: u32,
     /// What the scheduled backups of the answering master came to, if it makes any.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -11,7 +11,8 @@ pub struct TimingStatus {
     pub profile: ProfileChoice,
     /// What every master is to run with.
     pub timing: Profile,
-    /// Masters that run with another timing, or one of their own, by name: each starts anew in its turn.
+    /// Masters that run with another timing, or one of their own, by name: each starts anew in its
+    /// turn.
     #[serde(default)]
     pub mismatched_masters: Vec<String>,
     /// Why the timing does not fit what is measured, with the remedy.
@@ -48,7 +49,8 @@ pub struct Forecast {
     pub before: Outlook,
     /// How it would be.
     pub after: Outlook,
-    /// Longest time without a write, in milliseconds, from and to; nothing if writes would not come back.
+    /// Longest time without a write, in milliseconds, from and to; nothing if writes would not come
+    /// back.
     pub write_gap_ms: Option<(u64, u64)>,
     /// Minions that would have to attach elsewhere.
     pub minions_moved: u64,
@@ -77,7 +79,7 @@ pub struct Candidate {
     pub name: String,
     /// Its region.
     pub region: String,
-    /// Round trips of a commit, in microseconds, for a client next to it; the disks add their syncs. Nothing if the latency to
-    /// some voter it needs was never measured.
+    /// Round trips of a commit, in microseconds, for a client next to it; the disks add their
+    /// syncs. Nothing if the latency to some voter it needs was never measured.
     pub commit_us: Option<u64>,
 }

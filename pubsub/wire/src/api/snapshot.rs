@@ -21,7 +21,8 @@ pub struct BackupStatus {
     pub time: Option<LogicalTime>,
     /// Its length, in bytes.
     pub bytes: u64,
-    /// How long ago it was finished, in seconds, by the files' times if an earlier process wrote it.
+    /// How long ago it was finished, in seconds, by the files' times if an earlier process wrote
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_seconds: Option<u64>,
     /// How many are kept in the directory.

@@ -20,11 +20,12 @@ pub struct TokenRequest {
     /// Of an operator: functions that it may run with certain arguments only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<CallPattern>,
-    /// Of an operator: globs of the minions that it may reach and read about. Of a viewer: of those that it may read about; none for
-    /// all.
+    /// Of an operator: globs of the minions that it may reach and read about. Of a viewer: of those
+    /// that it may read about; none for all.
     #[serde(default)]
     pub targets: Vec<String>,
-    /// Of an operator: where it may push, as `files/base` or `pillar/dev-*`; with `+` first, also by force.
+    /// Of an operator: where it may push, as `files/base` or `pillar/dev-*`; with `+` first, also
+    /// by force.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub push: Vec<String>,
     /// How long it is good for, in milliseconds; at most 366 days.
@@ -76,7 +77,8 @@ pub struct WhoAmI {
     /// What it may.
     #[serde(flatten)]
     pub grant: Grant,
-    /// Which token it showed. Absent for a user of the master's machine and for the master's bootstrap token.
+    /// Which token it showed. Absent for a user of the master's machine and for the master's
+    /// bootstrap token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
     /// When that token ends.

@@ -1,4 +1,5 @@
-//! The archive: one file that holds a whole truth, for `saltern snapshot` and `saltern-master restore`.
+//! The archive: one file that holds a whole truth, for `saltern snapshot` and
+//! `saltern-master restore`.
 //!
 //! ```text
 //!   "saltern archive\n"                                                      16 bytes
@@ -10,13 +11,14 @@
 //!   a sum       BLAKE3 of the sum before it, the header and the body; the first one follows the sum of the magic bytes
 //! ```
 //!
-//! **Invariants.** Sums are chained: a section that was changed, left out, moved or taken from another archive is found at its
-//! place, and everything before it is known to be what was written. A file that was cut has no end. The seal is a master's
-//! signature over the last sum, and its certificate is the CA's: only a master of that cluster can have written the file.
-//! Neither side ever holds more than one section in memory.
+//! **Invariants.** Sums are chained: a section that was changed, left out, moved or taken from
+//! another archive is found at its place, and everything before it is known to be what was written.
+//! A file that was cut has no end. The seal is a master's signature over the last sum, and its
+//! certificate is the CA's: only a master of that cluster can have written the file. Neither side
+//! ever holds more than one section in memory.
 //!
-//! **It refuses** to look inside rows: keys and values are the store's. What is sealed in the truth (the CA's key) is sealed
-//! here, too; everything else in the file is unencrypted.
+//! **It refuses** to look inside rows: keys and values are the store's. What is sealed in the truth
+//! (the CA's key) is sealed here, too; everything else in the file is unencrypted.
 
 mod read;
 mod write;
@@ -27,7 +29,7 @@ pub use write::Writer;
 use crate::codec::Encoded;
 use crate::crypto::identity::Statement;
 use crate::crypto::{PublicKey, Signed};
-use crate::id::{ClusterId, MasterId, LogIndex};
+use crate::id::{ClusterId, LogIndex, MasterId};
 use crate::master::Certificate;
 use crate::time::LogicalTime;
 use schemars::JsonSchema;
@@ -49,7 +51,8 @@ pub const SUM_BYTES: usize = 32;
 /// Rows are gathered to sections of about this many bytes: a wrong byte is named that exactly.
 pub const SECTION_BYTES: usize = 256 * 1024;
 
-/// Longest body of a section, in bytes: one section's worth and a row of the largest size behind it.
+/// Longest body of a section, in bytes: one section's worth and a row of the largest size behind
+/// it.
 pub const SECTION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Longest name of a table, in bytes.
@@ -65,7 +68,8 @@ const KIND_END: u8 = 3;
 /// What an archive is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveHead {
-    /// [`FORMAT`] of the program that wrote it. Read before everything else, so that a newer one is named as such.
+    /// [`FORMAT`] of the program that wrote it. Read before everything else, so that a newer one is
+    /// named as such.
     pub format: u32,
     /// The version of the program that wrote it.
     pub version: String,

@@ -1,15 +1,16 @@
 //! Reading an archive: bytes go in as they come, checked sections come out.
 
 use super::{
-    ArchiveEnd, ArchiveHead, FORMAT, HEADER_BYTES, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC, SECTION_BYTES_MAX, SUM_BYTES,
-    TABLE_BYTES_MAX, first_sum, header, sum,
+    ArchiveEnd, ArchiveHead, FORMAT, HEADER_BYTES, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC,
+    SECTION_BYTES_MAX, SUM_BYTES, TABLE_BYTES_MAX, first_sum, header, sum,
 };
 use crate::codec::CodecError;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-/// Why bytes are no archive that can be trusted. Says where it begins to be wrong; everything before is what was written.
+/// Why bytes are no archive that can be trusted. Says where it begins to be wrong; everything
+/// before is what was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
     /// It does not begin as one.
@@ -170,7 +171,10 @@ impl Reader {
             let place = Place { section: self.number, bytes: from..from + whole as u64 };
             let expected = sum(&self.before, head, body);
             if expected != found {
-                return Err(ArchiveError::Wrong { place, cause: "its checksum does not fit".into() });
+                return Err(ArchiveError::Wrong {
+                    place,
+                    cause: "its checksum does not fit".into(),
+                });
             }
             let body = body.to_vec();
             parts.push(self.section(kind, &body, &place)?);
@@ -184,7 +188,11 @@ impl Reader {
     }
 
     /// Kind and length that a header says.
-    fn read_header(&self, bytes: &[u8; HEADER_BYTES], from: u64) -> Result<(u8, usize), ArchiveError> {
+    fn read_header(
+        &self,
+        bytes: &[u8; HEADER_BYTES],
+        from: u64,
+    ) -> Result<(u8, usize), ArchiveError> {
         let wrong = |cause: &str| {
             let place = Place { section: self.number, bytes: from..from + HEADER_BYTES as u64 };
             Err(ArchiveError::Wrong { place, cause: cause.into() })
@@ -204,7 +212,8 @@ impl Reader {
         let wrong = |cause: String| ArchiveError::Wrong { place: place.clone(), cause };
         match (kind, &self.head) {
             (KIND_HEAD, None) => {
-                let head: ArchiveHead = crate::decode(body).map_err(|error| newer(&error, wrong))?;
+                let head: ArchiveHead =
+                    crate::decode(body).map_err(|error| newer(&error, wrong))?;
                 if head.format > FORMAT {
                     return Err(ArchiveError::Newer { found: head.format });
                 }
@@ -212,14 +221,18 @@ impl Reader {
                 Ok(Part::Head(Box::new(head)))
             }
             (KIND_ROWS, Some(_)) => {
-                let (table, rows) = parse_rows(body).ok_or_else(|| wrong("its rows do not parse".into()))?;
+                let (table, rows) =
+                    parse_rows(body).ok_or_else(|| wrong("its rows do not parse".into()))?;
                 self.count(&table, &rows).map_err(wrong)?;
                 Ok(Part::Rows { table, rows })
             }
             (KIND_END, Some(_)) => {
                 let end: ArchiveEnd = crate::decode(body).map_err(|error| newer(&error, wrong))?;
                 if end.rows != self.rows {
-                    return Err(wrong(format!("it counts the rows {:?}, there are {:?}", end.rows, self.rows)));
+                    return Err(wrong(format!(
+                        "it counts the rows {:?}, there are {:?}",
+                        end.rows, self.rows
+                    )));
                 }
                 self.end = Some((end.clone(), self.before));
                 Ok(Part::End(Box::new(end)))
@@ -244,7 +257,8 @@ impl Reader {
         Ok(())
     }
 
-    /// The bytes have ended. Gives what the archive is if it is whole and a master of its cluster vouches for it.
+    /// The bytes have ended. Gives what the archive is if it is whole and a master of its cluster
+    /// vouches for it.
     pub fn finish(self) -> Result<Verified, ArchiveError> {
         if let Some(failed) = self.failed {
             return Err(failed);
@@ -252,15 +266,29 @@ impl Reader {
         let length = self.at + self.buffer.len() as u64;
         let (Some(head), Some((end, sum))) = (self.head, self.end) else {
             let place = Place { section: self.number, bytes: self.at..length };
-            return Err(if self.begun { ArchiveError::Cut { at: length, place } } else { ArchiveError::Foreign });
+            return Err(if self.begun {
+                ArchiveError::Cut { at: length, place }
+            } else {
+                ArchiveError::Foreign
+            });
         };
         let refuse = |cause: String| ArchiveError::Seal(cause);
-        let certificate = end.certificate.verify(&head.ca).map_err(|error| refuse(format!("certificate: {error}")))?;
+        let certificate = end
+            .certificate
+            .verify(&head.ca)
+            .map_err(|error| refuse(format!("certificate: {error}")))?;
         if (certificate.cluster, certificate.master) != (head.cluster, head.by) {
-            return Err(refuse(format!("master {} of cluster {} signed", certificate.master, certificate.cluster)));
+            return Err(refuse(format!(
+                "master {} of cluster {} signed",
+                certificate.master, certificate.cluster
+            )));
         }
-        let seal = end.seal.verify(&certificate.public_key).map_err(|error| refuse(error.to_string()))?;
-        if (seal.cluster, seal.sum) != (head.cluster, sum) || seal.rows != end.rows || seal.counts != end.counts {
+        let seal =
+            end.seal.verify(&certificate.public_key).map_err(|error| refuse(error.to_string()))?;
+        if (seal.cluster, seal.sum) != (head.cluster, sum)
+            || seal.rows != end.rows
+            || seal.counts != end.counts
+        {
             return Err(refuse("it was made for another archive".into()));
         }
         let written_by = certificate.name.clone();
@@ -272,9 +300,10 @@ impl Reader {
 fn newer(error: &CodecError, wrong: impl Fn(String) -> ArchiveError) -> ArchiveError {
     match error {
         CodecError::Newer { found, .. } => ArchiveError::Newer { found: u32::from(*found) },
-        CodecError::Short | CodecError::Kind { .. } | CodecError::Body { .. } | CodecError::Large { .. } => {
-            wrong(error.to_string())
-        }
+        CodecError::Short
+        | CodecError::Kind { .. }
+        | CodecError::Body { .. }
+        | CodecError::Large { .. } => wrong(error.to_string()),
     }
 }
 
@@ -284,7 +313,9 @@ type Rows = (String, Vec<(Vec<u8>, Vec<u8>)>);
 fn parse_rows(body: &[u8]) -> Option<Rows> {
     let (len, rest) = body.split_first()?;
     let (name, mut rest) = rest.split_at_checked(usize::from(*len))?;
-    let name = std::str::from_utf8(name).ok().filter(|name| !name.is_empty() && name.len() <= TABLE_BYTES_MAX)?;
+    let name = std::str::from_utf8(name)
+        .ok()
+        .filter(|name| !name.is_empty() && name.len() <= TABLE_BYTES_MAX)?;
     let mut rows = Vec::new();
     while !rest.is_empty() {
         let (key, behind) = field(rest)?;

@@ -1,8 +1,8 @@
 //! Writing an archive: rows go in one by one, sections come out as they get full.
 
 use super::{
-    ArchiveEnd, ArchiveHead, ArchiveSeal, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC, SECTION_BYTES, SUM_BYTES, first_sum,
-    header, sum,
+    ArchiveEnd, ArchiveHead, ArchiveSeal, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC, SECTION_BYTES,
+    SUM_BYTES, first_sum, header, sum,
 };
 use crate::cast;
 use crate::crypto::Signed;
@@ -26,7 +26,8 @@ impl Writer {
     pub fn new(head: &ArchiveHead) -> (Self, Vec<u8>) {
         let cluster = head.cluster;
         let before = first_sum();
-        let mut writer = Self { cluster, number: 0, before, table: "", body: Vec::new(), rows: BTreeMap::new() };
+        let mut writer =
+            Self { cluster, number: 0, before, table: "", body: Vec::new(), rows: BTreeMap::new() };
         let mut bytes = MAGIC.to_vec();
         bytes.extend(writer.section(KIND_HEAD, &crate::encode(head)));
         (writer, bytes)
@@ -34,7 +35,8 @@ impl Writer {
 
     /// Adds a row; gives a section if one got full. All rows of a table come together.
     pub fn row(&mut self, table: &'static str, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
-        let full = self.body.len() >= SECTION_BYTES || (self.table != table && !self.body.is_empty());
+        let full =
+            self.body.len() >= SECTION_BYTES || (self.table != table && !self.body.is_empty());
         let section = full.then(|| self.flush());
         if self.body.is_empty() {
             self.table = table;
@@ -58,7 +60,12 @@ impl Writer {
     ) -> Vec<u8> {
         let mut bytes = if self.body.is_empty() { Vec::new() } else { self.flush() };
         let rows = std::mem::take(&mut self.rows);
-        let seal = ArchiveSeal { cluster: self.cluster, sum: self.before, rows: rows.clone(), counts: counts.clone() };
+        let seal = ArchiveSeal {
+            cluster: self.cluster,
+            sum: self.before,
+            rows: rows.clone(),
+            counts: counts.clone(),
+        };
         let end = ArchiveEnd { rows, counts, seal: sign(&seal), certificate };
         bytes.extend(self.section(KIND_END, &crate::encode(&end)));
         bytes

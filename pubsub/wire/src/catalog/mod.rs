@@ -21,7 +21,9 @@ mod rows;
 mod tests;
 
 pub use flag::Flag;
-pub use parameter::{ANY_TEXT, ANYTHING, Form, Parameter, by_name, by_position, text, usage, value};
+pub use parameter::{
+    ANY_TEXT, ANYTHING, Form, Parameter, by_name, by_position, text, usage, value,
+};
 
 /// The functions of stock Salt that set a grain and have no row, because only the bridge runs them.
 const BRIDGED_GRAIN_SETTERS: [&str; 3] = ["grains.append", "grains.set", "grains.setvals"];

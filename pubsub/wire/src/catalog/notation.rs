@@ -2,9 +2,11 @@
 
 use super::{Form, Parameter, text};
 
-/// The parameters of `"path, mode=None, recurse=False, env: any=None, *args, **kwargs"`, as a `&'static [Parameter]`.
+/// The parameters of `"path, mode=None, recurse=False, env: any=None, *args, **kwargs"`, as a
+/// `&'static [Parameter]`.
 ///
-/// A parameter takes text, unless it is marked `: any`, is `**kwargs`, or has a truth value or a number as its default.
+/// A parameter takes text, unless it is marked `: any`, is `**kwargs`, or has a truth value or a
+/// number as its default.
 #[macro_export]
 macro_rules! parameters {
     ($list:expr) => {
@@ -36,9 +38,12 @@ pub const fn parse<const N: usize>(mut list: &'static str) -> [Parameter; N] {
 const fn parameter(written: &'static str) -> Parameter {
     let (declared, default) = cut(written, b'=');
     let (name, mark) = cut(declared, b':');
-    let takes_text = mark.is_empty() && !matches!(default.as_bytes(), b"True" | b"False" | [b'0'..=b'9' | b'-', ..]);
+    let takes_text = mark.is_empty()
+        && !matches!(default.as_bytes(), b"True" | b"False" | [b'0'..=b'9' | b'-', ..]);
     match name.as_bytes() {
-        [b'*', b'*', ..] => Parameter { name: name.split_at(2).1, form: Form::Keywords, takes_text: false },
+        [b'*', b'*', ..] => {
+            Parameter { name: name.split_at(2).1, form: Form::Keywords, takes_text: false }
+        }
         [b'*', ..] => Parameter { name: name.split_at(1).1, form: Form::Rest, takes_text },
         _ if default.is_empty() => Parameter { name, form: Form::Required, takes_text },
         _ => Parameter { name, form: Form::Optional(default), takes_text },

@@ -18,7 +18,8 @@ pub struct Parameter {
     pub name: &'static str,
     /// How it is given.
     pub form: Form,
-    /// Whether a typed word is passed as it is; if not, it may be read as a number, truth value, list or mapping.
+    /// Whether a typed word is passed as it is; if not, it may be read as a number, truth value,
+    /// list or mapping.
     pub takes_text: bool,
 }
 
@@ -94,6 +95,7 @@ pub fn by_position(parameters: &[Parameter], position: usize) -> Option<&Paramet
 
 /// The parameter that takes the keyword argument `name`.
 pub fn by_name<'a>(parameters: &'a [Parameter], name: &str) -> Option<&'a Parameter> {
-    let single = parameters.iter().find(|parameter| parameter.is_single() && parameter.name == name);
+    let single =
+        parameters.iter().find(|parameter| parameter.is_single() && parameter.name == name);
     single.or_else(|| parameters.iter().find(|parameter| parameter.form == Form::Keywords))
 }

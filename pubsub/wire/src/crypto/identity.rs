@@ -1,11 +1,11 @@
 //! ed25519 identities, and values that carry a signature.
 //!
-//! Every signature covers a context string (what sort of statement this is) before the statement, so that bytes signed as
-//! one thing never verify as another.
+//! Every signature covers a context string (what sort of statement this is) before the statement,
+//! so that bytes signed as one thing never verify as another.
 
 use crate::cast;
-use crate::testing::memo;
 use crate::codec::{CodecError, Encoded, decode, encode};
+use crate::testing::memo;
 use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -72,8 +72,14 @@ impl PublicKey {
         Fingerprint(Sha256::digest(self.0).into())
     }
 
-    /// Checks that this key signed `message` as a statement of sort `context`; weak keys and malleable signatures fail.
-    pub fn verify(&self, context: &str, message: &[u8], signature: &Signature) -> Result<(), SignatureError> {
+    /// Checks that this key signed `message` as a statement of sort `context`; weak keys and
+    /// malleable signatures fail.
+    pub fn verify(
+        &self,
+        context: &str,
+        message: &[u8],
+        signature: &Signature,
+    ) -> Result<(), SignatureError> {
         let framed = framed(context, message);
         let digest = memo::digest_of(&self.0, &framed, &signature.0);
         if digest.is_some_and(|digest| memo::is_known(&digest)) {
@@ -106,8 +112,10 @@ macro_rules! hex_bytes {
             type Err = HexError;
             fn from_str(text: &str) -> Result<Self, HexError> {
                 let mut bytes = [0; $len];
-                hex::decode_to_slice(text, &mut bytes)
-                    .map_err(|_| HexError { text: text.chars().take(80).collect(), digits: $len * 2 })?;
+                hex::decode_to_slice(text, &mut bytes).map_err(|_| HexError {
+                    text: text.chars().take(80).collect(),
+                    digits: $len * 2,
+                })?;
                 Ok(Self(bytes))
             }
         }
@@ -123,7 +131,9 @@ macro_rules! hex_bytes {
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 if deserializer.is_human_readable() {
-                    return String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom);
+                    return String::deserialize(deserializer)?
+                        .parse()
+                        .map_err(serde::de::Error::custom);
                 }
                 let bytes = serde_bytes::ByteBuf::deserialize(deserializer)?;
                 let bytes = bytes.as_slice().try_into().map_err(serde::de::Error::custom)?;
@@ -175,7 +185,8 @@ pub trait Statement: Encoded {
     const CONTEXT: &'static str;
 }
 
-/// A value as it travels: bytes and an unchecked signature. There is no way to the value but [`Signed::verify`].
+/// A value as it travels: bytes and an unchecked signature. There is no way to the value but
+/// [`Signed::verify`].
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(bound = "")]
 pub struct Signed<T> {
@@ -226,7 +237,8 @@ impl<T: Statement> Signed<T> {
         framed(T::CONTEXT, &encode(value))
     }
 
-    /// `value` with a signature over [`Signed::message`] that was made elsewhere; the receiver verifies it.
+    /// `value` with a signature over [`Signed::message`] that was made elsewhere; the receiver
+    /// verifies it.
     pub fn with(value: &T, signature: Signature) -> Self {
         Self { body: encode(value), signature, of: PhantomData }
     }
@@ -237,8 +249,8 @@ impl<T: Statement> Signed<T> {
         Ok(Verified { value: decode(&self.body)?, signed: self.clone() })
     }
 
-    /// Decodes without checking, for places where the log vouches for the bytes or where the value names its own signer,
-    /// which is then looked up and given to [`Signed::verify`].
+    /// Decodes without checking, for places where the log vouches for the bytes or where the value
+    /// names its own signer, which is then looked up and given to [`Signed::verify`].
     pub fn peek(&self) -> Result<T, CodecError> {
         decode(&self.body)
     }
@@ -303,16 +315,25 @@ mod tests {
         for at in 0..signed.body.len() {
             let mut bent = signed.clone();
             bent.body[at] ^= 1;
-            assert_eq!(bent.verify(&alice.public_key()).err(), Some(SignatureError::Forged), "byte {at}");
+            assert_eq!(
+                bent.verify(&alice.public_key()).err(),
+                Some(SignatureError::Forged),
+                "byte {at}"
+            );
         }
     }
 
     #[test]
     fn bytes_that_are_no_key_verify_nothing() {
         let signature = Identity::from_seed([1; 32]).sign("a", b"b");
-        let refusals = (0..=u8::MAX).map(|byte| PublicKey([byte; 32]).verify("a", b"b", &signature));
-        let refusals: Vec<_> = refusals.map(|verified| verified.expect_err("a forged signature")).collect();
-        assert!(refusals.contains(&SignatureError::Key), "half of all texts of 32 bytes are no point of the curve");
+        let refusals =
+            (0..=u8::MAX).map(|byte| PublicKey([byte; 32]).verify("a", b"b", &signature));
+        let refusals: Vec<_> =
+            refusals.map(|verified| verified.expect_err("a forged signature")).collect();
+        assert!(
+            refusals.contains(&SignatureError::Key),
+            "half of all texts of 32 bytes are no point of the curve"
+        );
     }
 
     #[test]

@@ -1,11 +1,12 @@
-//! Secrets at rest: sealed before they are proposed, so that the log, snapshots and backups hold ciphertext only.
+//! Secrets at rest: sealed before they are proposed, so that the log, snapshots and backups hold
+//! ciphertext only.
 //!
 //! ```text
 //!   sealed = version 1 · nonce 12 · AES-256-GCM body … tag 16
 //! ```
 //!
-//! The key is HKDF-SHA256 of the state secret for one context (`"cluster ca"`, `"pillar"` …); the context is associated
-//! data as well, so that a secret of one sort never opens as another.
+//! The key is HKDF-SHA256 of the state secret for one context (`"cluster ca"`, `"pillar"` …); the
+//! context is associated data as well, so that a secret of one sort never opens as another.
 
 use aes_gcm::aead::{Aead, KeyInit, Payload};
 use aes_gcm::{Aes256Gcm, Nonce};
@@ -20,7 +21,8 @@ const VERSION: u8 = 1;
 /// Bytes in front of the sealed body.
 const PREFIX_BYTES: usize = 1 + 12;
 
-/// Seals and opens secrets under the cluster's state secret. The secret is wiped from memory when dropped.
+/// Seals and opens secrets under the cluster's state secret. The secret is wiped from memory when
+/// dropped.
 #[derive(Clone)]
 pub struct Sealer {
     secret: Zeroizing<[u8; 32]>,
@@ -36,13 +38,19 @@ pub enum UnsealError {
         len: usize,
     },
     /// Sealed by a newer build.
-    #[error("the secret was sealed in format {found}, this build knows format {VERSION}: upgrade this machine")]
+    #[error(
+        "the secret was sealed in format {found}, this build knows format {VERSION}: \
+         upgrade this machine"
+    )]
     Version {
         /// The version byte that was read.
         found: u8,
     },
     /// Another state secret, another context, or changed bytes.
-    #[error("the secret does not open as {context:?}: it was sealed under another state secret, or its bytes changed")]
+    #[error(
+        "the secret does not open as {context:?}: it was sealed under another state secret, \
+         or its bytes changed"
+    )]
     Sealed {
         /// What it was opened as.
         context: &'static str,
@@ -55,12 +63,13 @@ impl Sealer {
         Self { secret: Zeroizing::new(state_secret) }
     }
 
-    /// Seals `plaintext` as a secret of sort `context`. `nonce` is 12 fresh random bytes from the caller's entropy; using
-    /// one twice in the same context gives the secrets away.
+    /// Seals `plaintext` as a secret of sort `context`. `nonce` is 12 fresh random bytes from the
+    /// caller's entropy; using one twice in the same context gives the secrets away.
     pub fn seal(&self, context: &'static str, plaintext: &[u8], nonce: [u8; 12]) -> Vec<u8> {
         let payload = Payload { msg: plaintext, aad: context.as_bytes() };
         #[expect(clippy::expect_used, reason = "AES-GCM refuses only plain texts above 64 GiB")]
-        let body = self.cipher(context).encrypt(&Nonce::from(nonce), payload).expect("a secret is short");
+        let body =
+            self.cipher(context).encrypt(&Nonce::from(nonce), payload).expect("a secret is short");
         let mut sealed = Vec::with_capacity(PREFIX_BYTES + body.len());
         sealed.push(VERSION);
         sealed.extend_from_slice(&nonce);
@@ -69,7 +78,11 @@ impl Sealer {
     }
 
     /// Opens what [`Sealer::seal`] made under the same context.
-    pub fn open(&self, context: &'static str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, UnsealError> {
+    pub fn open(
+        &self,
+        context: &'static str,
+        sealed: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, UnsealError> {
         let Some((prefix, body)) = sealed.split_first_chunk::<PREFIX_BYTES>() else {
             return Err(UnsealError::Short { len: sealed.len() });
         };
@@ -90,7 +103,10 @@ impl Sealer {
     /// The cipher for one context.
     fn cipher(&self, context: &'static str) -> Aes256Gcm {
         let mut key = Zeroizing::new([0; 32]);
-        #[expect(clippy::expect_used, reason = "HKDF-SHA256 gives up to 8160 bytes, this asks for 32")]
+        #[expect(
+            clippy::expect_used,
+            reason = "HKDF-SHA256 gives up to 8160 bytes, this asks for 32"
+        )]
         Hkdf::<Sha256>::new(Some(b"saltern state secret"), self.secret.as_slice())
             .expand(context.as_bytes(), key.as_mut_slice())
             .expect("32 bytes");
@@ -115,7 +131,10 @@ mod tests {
         assert_eq!(ours.open("cluster ca", &sealed).expect("ours").as_slice(), b"the key");
         assert_eq!(ours.open("pillar", &sealed), Err(UnsealError::Sealed { context: "pillar" }));
         let theirs = Sealer::new([2; 32]);
-        assert_eq!(theirs.open("cluster ca", &sealed), Err(UnsealError::Sealed { context: "cluster ca" }));
+        assert_eq!(
+            theirs.open("cluster ca", &sealed),
+            Err(UnsealError::Sealed { context: "cluster ca" })
+        );
         assert!(!sealed.windows(7).any(|window| window == b"the key"), "the plain text is visible");
     }
 

@@ -5,8 +5,9 @@
 //!           └──────── header, 25 bytes, associated data ────────┘
 //! ```
 //!
-//! Numbers are big endian; nonce = stream ‖ counter. The key proves membership and nothing more, because every accepted
-//! minion holds it: the signature, over everything before it, is what proves the sender and is checked first.
+//! Numbers are big endian; nonce = stream ‖ counter. The key proves membership and nothing more,
+//! because every accepted minion holds it: the signature, over everything before it, is what proves
+//! the sender and is checked first.
 
 use crate::codec::{CodecError, decode, encode};
 use crate::crypto::identity::{Identity, PublicKey, Signature};
@@ -34,11 +35,12 @@ const SIGNATURE_BYTES: usize = 64;
 /// Length of the tag of AES-GCM, in bytes.
 const TAG_BYTES: usize = 16;
 
-/// Frames sealed under one key: the bound of NIST SP 800-38D, section 8.3, for one key, kept although counters never repeat.
+/// Frames sealed under one key: the bound of NIST SP 800-38D, section 8.3, for one key, kept
+/// although counters never repeat.
 pub const FRAMES_PER_KEY_MAX: u64 = 1 << 32;
 
-/// How long frames of the previous key are still accepted. Session and fan-out are two connections, so the new key and the
-/// last frames of the old one may overtake each other.
+/// How long frames of the previous key are still accepted. Session and fan-out are two connections,
+/// so the new key and the last frames of the old one may overtake each other.
 const PREVIOUS_KEY_ACCEPTED: Duration = Duration::from_secs(30);
 
 /// Why a frame was not sealed.
@@ -118,7 +120,8 @@ impl FrameHeader {
     }
 }
 
-/// The sending side of one fan-out key. Owned by one task: two sealers of one key would repeat a nonce.
+/// The sending side of one fan-out key. Owned by one task: two sealers of one key would repeat a
+/// nonce.
 pub struct FrameSealer {
     key: FanoutKey,
     cipher: Aes256Gcm,
@@ -163,7 +166,8 @@ impl FrameSealer {
         let prefix = header.to_bytes();
         let payload = Payload { msg: &plaintext, aad: &prefix };
         #[expect(clippy::expect_used, reason = "AES-GCM refuses only plain texts above 64 GiB")]
-        let body = self.cipher.encrypt(&Nonce::from(header.nonce()), payload).expect("a frame is short");
+        let body =
+            self.cipher.encrypt(&Nonce::from(header.nonce()), payload).expect("a frame is short");
         let mut frame = Vec::with_capacity(len);
         frame.extend_from_slice(&prefix);
         frame.extend_from_slice(&body);
@@ -179,7 +183,8 @@ impl fmt::Debug for FrameSealer {
     }
 }
 
-/// Why a frame was not opened. Each is counted by the caller; none says anything about the next frame.
+/// Why a frame was not opened. Each is counted by the caller; none says anything about the next
+/// frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// Too short to hold a header, a tag and a signature.
@@ -197,7 +202,9 @@ pub enum OpenError {
         max: usize,
     },
     /// Made by a newer build.
-    #[error("the frame has version {found}, this build knows version {VERSION}: upgrade this machine")]
+    #[error(
+        "the frame has version {found}, this build knows version {VERSION}: upgrade this machine"
+    )]
     Version {
         /// The version byte that was read.
         found: u8,
@@ -216,7 +223,8 @@ pub enum OpenError {
         /// The master that should have signed.
         master: MasterId,
     },
-    /// Signed by the master, but under a key that is not here: not yet (`epoch > newest`), or no longer.
+    /// Signed by the master, but under a key that is not here: not yet (`epoch > newest`), or no
+    /// longer.
     #[error("the frame is of epoch {epoch} and the newest key here is of epoch {newest}")]
     UnknownEpoch {
         /// The frame's epoch.
@@ -261,8 +269,8 @@ impl Generation {
     }
 }
 
-/// The receiving side of one master's fan-out: current and previous key, and protection against replays. Pure: `now` is
-/// the caller's monotonic clock.
+/// The receiving side of one master's fan-out: current and previous key, and protection against
+/// replays. Pure: `now` is the caller's monotonic clock.
 pub struct FrameOpener {
     public_key: PublicKey,
     current: Generation,
@@ -270,7 +278,8 @@ pub struct FrameOpener {
 }
 
 impl FrameOpener {
-    /// Opens frames of the master whose identity is `public_key` under `key`, which came through a session with it.
+    /// Opens frames of the master whose identity is `public_key` under `key`, which came through a
+    /// session with it.
     pub fn new(public_key: PublicKey, key: FanoutKey) -> Self {
         Self { public_key, current: Generation::new(key), previous: None }
     }
@@ -280,11 +289,13 @@ impl FrameOpener {
         self.current.key.master
     }
 
-    /// Takes a new key from the session. The one before is accepted for another 30 s. A key that is not newer, or of
-    /// another master, changes nothing.
+    /// Takes a new key from the session. The one before is accepted for another 30 s. A key that is
+    /// not newer, or of another master, changes nothing.
     pub fn rekey(&mut self, key: FanoutKey, now: Duration) {
         let boot_changed = key.stream != self.current.key.stream;
-        if key.master != self.current.key.master || (!boot_changed && key.epoch <= self.current.key.epoch) {
+        if key.master != self.current.key.master
+            || (!boot_changed && key.epoch <= self.current.key.epoch)
+        {
             return;
         }
         let before = std::mem::replace(&mut self.current, Generation::new(key));
@@ -298,9 +309,12 @@ impl FrameOpener {
         if header.master != master {
             return Err(OpenError::WrongMaster { found: header.master, expected: master });
         }
-        let (signed, signature) =
-            frame.split_last_chunk::<SIGNATURE_BYTES>().ok_or(OpenError::Short { len: frame.len() })?;
-        self.public_key.verify(CONTEXT, signed, &Signature(*signature)).map_err(|_| OpenError::Forged { master })?;
+        let (signed, signature) = frame
+            .split_last_chunk::<SIGNATURE_BYTES>()
+            .ok_or(OpenError::Short { len: frame.len() })?;
+        self.public_key
+            .verify(CONTEXT, signed, &Signature(*signature))
+            .map_err(|_| OpenError::Forged { master })?;
         self.previous.take_if(|(_, until)| *until <= now);
         let newest = self.current.key.epoch;
         let generation = if self.current.fits(&header) {
@@ -308,14 +322,17 @@ impl FrameOpener {
         } else {
             match &mut self.previous {
                 Some((previous, _)) if previous.fits(&header) => previous,
-                Some(_) | None => return Err(OpenError::UnknownEpoch { epoch: header.epoch, newest }),
+                Some(_) | None => {
+                    return Err(OpenError::UnknownEpoch { epoch: header.epoch, newest });
+                }
             }
         };
         if header.counter < generation.next {
             return Err(OpenError::Replayed { counter: header.counter, expected: generation.next });
         }
-        let (prefix, body) =
-            signed.split_first_chunk::<FRAME_HEADER_BYTES>().ok_or(OpenError::Short { len: frame.len() })?;
+        let (prefix, body) = signed
+            .split_first_chunk::<FRAME_HEADER_BYTES>()
+            .ok_or(OpenError::Short { len: frame.len() })?;
         let plaintext = generation
             .cipher
             .decrypt(&Nonce::from(header.nonce()), Payload { msg: body, aad: prefix })
@@ -341,7 +358,12 @@ mod tests {
     const NOW: Duration = Duration::from_secs(100);
 
     fn key(epoch: u32) -> FanoutKey {
-        FanoutKey { master: MasterId(7), epoch, stream: 99, key: [u8::try_from(epoch).expect("small"); 32] }
+        FanoutKey {
+            master: MasterId(7),
+            epoch,
+            stream: 99,
+            key: [u8::try_from(epoch).expect("small"); 32],
+        }
     }
 
     fn keepalive(sequence: u64) -> Broadcast {
@@ -367,7 +389,8 @@ mod tests {
     #[test]
     fn a_frame_under_another_key_of_the_same_name_does_not_open() {
         let (_, mut opener) = pair();
-        let mut sealer = FrameSealer::new(FanoutKey { key: [9; 32], ..key(1) }, Identity::from_seed([1; 32]));
+        let mut sealer =
+            FrameSealer::new(FanoutKey { key: [9; 32], ..key(1) }, Identity::from_seed([1; 32]));
         let frame = sealer.seal(&keepalive(1)).expect("seal");
         assert_eq!(opener.open(&frame, NOW), Err(OpenError::Sealed { epoch: 1 }));
     }
@@ -408,7 +431,9 @@ mod tests {
     fn another_masters_frame_is_named() {
         let (_, mut opener) = pair();
         let other = FanoutKey { master: MasterId(8), ..key(1).clone() };
-        let frame = FrameSealer::new(other, Identity::from_seed([1; 32])).seal(&keepalive(1)).expect("seal");
+        let frame = FrameSealer::new(other, Identity::from_seed([1; 32]))
+            .seal(&keepalive(1))
+            .expect("seal");
         let expect = OpenError::WrongMaster { found: MasterId(8), expected: MasterId(7) };
         assert_eq!(opener.open(&frame, NOW), Err(expect));
     }
@@ -423,7 +448,10 @@ mod tests {
         assert_eq!(opener.open(&early, NOW), Ok(keepalive(10)));
         let late = old.seal(&keepalive(2)).expect("seal");
         assert_eq!(opener.open(&late, NOW + Duration::from_secs(29)), Ok(keepalive(2)));
-        assert_eq!(opener.open(&late, NOW).err(), Some(OpenError::Replayed { counter: 0, expected: 1 }));
+        assert_eq!(
+            opener.open(&late, NOW).err(),
+            Some(OpenError::Replayed { counter: 0, expected: 1 })
+        );
         let later = old.seal(&keepalive(3)).expect("seal");
         let expect = OpenError::UnknownEpoch { epoch: 1, newest: 2 };
         assert_eq!(opener.open(&later, NOW + Duration::from_secs(30)), Err(expect));
@@ -434,7 +462,9 @@ mod tests {
         let (_, mut opener) = pair();
         opener.rekey(key(3), NOW);
         opener.rekey(key(2), NOW);
-        let frame = FrameSealer::new(key(3), Identity::from_seed([1; 32])).seal(&keepalive(1)).expect("seal");
+        let frame = FrameSealer::new(key(3), Identity::from_seed([1; 32]))
+            .seal(&keepalive(1))
+            .expect("seal");
         assert_eq!(opener.open(&frame, NOW), Ok(keepalive(1)));
     }
 

@@ -4,9 +4,10 @@
 //!   frame = version 1 · master 8 · epoch 4 · stream 4 · counter 8 · sealed body … · signature 64
 //! ```
 //!
-//! The body is AES-256-GCM under the fan-out key of `(master, epoch)` with nonce `stream ‖ counter`; the header is its
-//! associated data; the signature is the sending master's over everything before it and is checked before decryption.
-//! Sealing and opening: [`crate::crypto::seal`].
+//! The body is AES-256-GCM under the fan-out key of `(master, epoch)` with nonce
+//! `stream ‖ counter`; the header is its associated data; the signature is the sending master's
+//! over everything before it and is checked before decryption. Sealing and opening:
+//! [`crate::crypto::seal`].
 
 pub mod frame;
 

@@ -6,9 +6,10 @@
 //!     └─ parents: one layer for each source, of the same shape ─▶ the commit that was pushed, with its history
 //! ```
 //!
-//! **Invariants.** An id is the SHA-1 of its object, with collision detection. A parsed [`Tree`] has no name that could leave its
-//! directory. Below `files` stand only files and directories: links were followed when the revision was made. An empty directory is an
-//! entry for the empty tree.
+//! **Invariants.** An id is the SHA-1 of its object, with collision detection. A parsed [`Tree`]
+//! has no name that could leave its directory. Below `files` stand only files and directories:
+//! links were followed when the revision was made. An empty directory is an entry for the empty
+//! tree.
 
 mod name;
 mod object;
@@ -28,7 +29,10 @@ pub enum FormatError {
     #[error("{0:?} is no tree: use files or pillar")]
     TreeKind(String),
     /// No environment.
-    #[error("{0:?} cannot name an environment: use 1 to 64 of a-z A-Z 0-9 . _ and -, with a letter or digit first")]
+    #[error(
+        "{0:?} cannot name an environment: use 1 to 64 of a-z A-Z 0-9 . \
+         _ and -, with a letter or digit first"
+    )]
     Environment(String),
     /// No name of a file.
     #[error("the name {0:?} {1}: rename it")]

@@ -7,8 +7,22 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Which of the two trees. Each has a repository of its own, so that no id of a pillar file can be fetched as a file.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+/// Which of the two trees. Each has a repository of its own, so that no id of a pillar file can be
+/// fetched as a file.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum TreeKind {
     /// States and what `salt://` names. Every minion may read it.
@@ -41,7 +55,10 @@ impl FromStr for TreeKind {
     type Err = FormatError;
 
     fn from_str(text: &str) -> Result<Self, FormatError> {
-        Self::ALL.into_iter().find(|kind| kind.as_str() == text).ok_or_else(|| FormatError::TreeKind(shown(text)))
+        Self::ALL
+            .into_iter()
+            .find(|kind| kind.as_str() == text)
+            .ok_or_else(|| FormatError::TreeKind(shown(text)))
     }
 }
 
@@ -104,9 +121,13 @@ impl<'de> Deserialize<'de> for Environment {
 pub fn check_name(name: &[u8]) -> Result<&str, FormatError> {
     let why = match std::str::from_utf8(name) {
         Err(_) => "is not UTF-8",
-        Ok(text) if matches!(text, "" | "." | "..") || text.contains('/') => "leads out of its directory",
+        Ok(text) if matches!(text, "" | "." | "..") || text.contains('/') => {
+            "leads out of its directory"
+        }
         Ok(text) if text.eq_ignore_ascii_case(".git") => "is reserved by git",
-        Ok(text) if text.contains(char::is_control) => "has a line break or another control character",
+        Ok(text) if text.contains(char::is_control) => {
+            "has a line break or another control character"
+        }
         Ok(text) if text.len() > FILE_NAME_BYTES_MAX => "is longer than 255 bytes",
         Ok(text) => return Ok(text),
     };

@@ -130,7 +130,11 @@ impl ObjectHasher {
     /// The id.
     pub fn finish(self) -> Result<ObjectId, FormatError> {
         let result = self.0.try_finalize();
-        if result.has_collision() { Err(FormatError::Collision) } else { Ok(ObjectId((*result.hash()).into())) }
+        if result.has_collision() {
+            Err(FormatError::Collision)
+        } else {
+            Ok(ObjectId((*result.hash()).into()))
+        }
     }
 }
 
@@ -151,17 +155,29 @@ impl Commit {
         let text = String::from_utf8_lossy(content);
         let (head, message) = text.split_once("\n\n").unwrap_or((&text, ""));
         let mut lines = head.split('\n');
-        let tree = lines.next().and_then(|line| line.strip_prefix("tree ")).ok_or(FormatError::Malformed("commit"))?;
-        let parents = lines.map_while(|line| line.strip_prefix("parent ")).map(str::parse).collect::<Result<_, _>>()?;
-        let subject = shown(message.lines().next().unwrap_or_default()).replace(char::is_control, " ");
+        let tree = lines
+            .next()
+            .and_then(|line| line.strip_prefix("tree "))
+            .ok_or(FormatError::Malformed("commit"))?;
+        let parents = lines
+            .map_while(|line| line.strip_prefix("parent "))
+            .map(str::parse)
+            .collect::<Result<_, _>>()?;
+        let subject =
+            shown(message.lines().next().unwrap_or_default()).replace(char::is_control, " ");
         Ok(Self { tree: tree.parse()?, parents, subject })
     }
 
-    /// As an object. Author and time are constant, so the same files give the same revision on every master.
+    /// As an object. Author and time are constant, so the same files give the same revision on
+    /// every master.
     pub fn to_object(&self) -> Object {
         const AUTHOR: &str = "Saltern <saltern@localhost> 0 +0000";
-        let parents: String = self.parents.iter().map(|parent| format!("parent {parent}\n")).collect();
-        let text = format!("tree {}\n{parents}author {AUTHOR}\ncommitter {AUTHOR}\n\n{}\n", self.tree, self.subject);
+        let parents: String =
+            self.parents.iter().map(|parent| format!("parent {parent}\n")).collect();
+        let text = format!(
+            "tree {}\n{parents}author {AUTHOR}\ncommitter {AUTHOR}\n\n{}\n",
+            self.tree, self.subject
+        );
         Object { kind: ObjectKind::Commit, content: text.into_bytes() }
     }
 }

@@ -68,7 +68,8 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Reads the content of a tree object. Refuses a name that occurs twice or fails [`check_name`].
+    /// Reads the content of a tree object. Refuses a name that occurs twice or fails
+    /// [`check_name`].
     pub fn parse(mut content: &[u8]) -> Result<Self, FormatError> {
         let mut entries = BTreeMap::new();
         while !content.is_empty() {
@@ -88,7 +89,9 @@ impl Tree {
         });
         let mut content = Vec::new();
         for (name, entry) in entries {
-            for part in [entry.kind.git_mode().as_bytes(), b" ", name.as_bytes(), b"\0", &entry.id.0] {
+            for part in
+                [entry.kind.git_mode().as_bytes(), b" ", name.as_bytes(), b"\0", &entry.id.0]
+            {
                 content.extend_from_slice(part);
             }
         }
@@ -119,18 +122,26 @@ impl Root {
     pub fn parse(content: &[u8]) -> Result<Self, FormatError> {
         let tree = Tree::parse(content)?;
         let id = |name: &str| tree.entries.get(name).map(|entry| entry.id);
-        Ok(Self { files: id("files").ok_or(FormatError::Malformed("revision"))?, modes: id("modes") })
+        Ok(Self {
+            files: id("files").ok_or(FormatError::Malformed("revision"))?,
+            modes: id("modes"),
+        })
     }
 
     /// As an object.
     pub fn to_object(&self) -> Object {
-        let mut entries = BTreeMap::from([("files".to_owned(), Entry { kind: EntryKind::Directory, id: self.files })]);
-        entries.extend(self.modes.map(|id| ("modes".to_owned(), Entry { kind: EntryKind::File, id })));
+        let mut entries = BTreeMap::from([(
+            "files".to_owned(),
+            Entry { kind: EntryKind::Directory, id: self.files },
+        )]);
+        entries
+            .extend(self.modes.map(|id| ("modes".to_owned(), Entry { kind: EntryKind::File, id })));
         Tree { entries }.to_object()
     }
 }
 
-/// The permission bits of files whose mode is neither 644 nor 755, by path, for `mode: keep`. One line each: `600 ssh/key`.
+/// The permission bits of files whose mode is neither 644 nor 755, by path, for `mode: keep`. One
+/// line each: `600 ssh/key`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Modes(pub BTreeMap<String, u32>);
 
@@ -139,9 +150,14 @@ impl Modes {
     pub fn parse(content: &[u8]) -> Result<Self, FormatError> {
         let row = |line: &str| {
             let (mode, path) = line.split_once(' ')?;
-            Some((path.to_owned(), u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o7777)?))
+            Some((
+                path.to_owned(),
+                u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o7777)?,
+            ))
         };
-        let rows = std::str::from_utf8(content).ok().and_then(|text| text.split_terminator('\n').map(row).collect());
+        let rows = std::str::from_utf8(content)
+            .ok()
+            .and_then(|text| text.split_terminator('\n').map(row).collect());
         rows.map(Self).ok_or(FormatError::Malformed("list of modes"))
     }
 

@@ -1,5 +1,5 @@
-//! Fuzz targets of the handshake: each message as a stranger may send it, and the encrypted payloads as a hostile peer with a correct
-//! Noise implementation may write them.
+//! Fuzz targets of the handshake: each message as a stranger may send it, and the encrypted
+//! payloads as a hostile peer with a correct Noise implementation may write them.
 
 use super::noise::Noise;
 use super::*;
@@ -25,14 +25,22 @@ fn cluster() -> ClusterId {
 
 fn certificate() -> Signed<Certificate> {
     let public_key = identity(2).public_key();
-    let certificate =
-        Certificate { cluster: cluster(), master: crate::MasterId(1), name: "m1".into(), public_key, generation: 1 };
+    let certificate = Certificate {
+        cluster: cluster(),
+        master: crate::MasterId(1),
+        name: "m1".into(),
+        public_key,
+        generation: 1,
+    };
     Signed::new(&certificate, &identity(1))
 }
 
 fn initiator() -> Initiator {
-    let expectation =
-        Expectation { ca: identity(1).public_key().fingerprint(), cluster: Some(cluster()), generation_min: 1 };
+    let expectation = Expectation {
+        ca: identity(1).public_key().fingerprint(),
+        cluster: Some(cluster()),
+        generation_min: 1,
+    };
     Initiator::new(identity(3), MinionId::new("web-1").expect("valid"), expectation, &Fixed(11))
 }
 
@@ -65,7 +73,8 @@ fn fuzz_handshake_answer() {
         let mut initiator = initiator();
         initiator.hello().expect("hello");
         let accepted = initiator.handle_answer(bytes).is_ok();
-        // The highest bit of an X25519 key is ignored by its definition, but hashed: nothing else than the answer passes.
+        // The highest bit of an X25519 key is ignored by its definition, but hashed: nothing else
+        // than the answer passes.
         assert!(!accepted || bytes == answer, "an answer was forged");
         accepted
     });
@@ -97,7 +106,11 @@ fn fuzz_handshake_master_proof() {
     let mut noise = Noise::responder(&Fixed(22));
     noise.read(1, &hello).expect("hello");
     let signature = identity(2).sign(MASTER_CONTEXT, &bound(&noise.hash(), noise.own_static()));
-    let proof = encode(&MasterProof { certificate: certificate(), ca: identity(1).public_key(), signature });
+    let proof = encode(&MasterProof {
+        certificate: certificate(),
+        ca: identity(1).public_key(),
+        signature,
+    });
     crate::keep!("handshake_master_proof", "good", proof);
     crate::fuzz!("handshake_master_proof", |bytes: &[u8]| {
         let Ok(answer) = impostor(bytes) else { return false };
@@ -135,7 +148,11 @@ fn fuzz_handshake_minion_proof() {
         let Ok(message) = message else { return false };
         match responder.handle_proof(&message) {
             Ok(established) => {
-                assert_eq!(established.peer.public_key, identity(3).public_key(), "a name without its key");
+                assert_eq!(
+                    established.peer.public_key,
+                    identity(3).public_key(),
+                    "a name without its key"
+                );
                 true
             }
             Err(_) => false,

@@ -1,4 +1,5 @@
-//! Opens a session: a minion and a master prove who they are to each other, and agree on keys that only they have.
+//! Opens a session: a minion and a master prove who they are to each other, and agree on keys that
+//! only they have.
 //!
 //! ```text
 //!   Noise_XX_25519_AESGCM_SHA256
@@ -8,14 +9,17 @@
 //!     handle_answer    → s, se · version, id, public key, signature         handle_proof
 //! ```
 //!
-//! The Noise static keys are drawn anew for every session. What binds each to an ed25519 identity is the signature in its
-//! payload, over the handshake's hash up to that point and the static key: the hash makes it fresh and different for the
-//! two roles, so a recorded handshake proves nothing later.
+//! The Noise static keys are drawn anew for every session. What binds each to an ed25519 identity
+//! is the signature in its payload, over the handshake's hash up to that point and the static key:
+//! the hash makes it fresh and different for the two roles, so a recorded handshake proves nothing
+//! later.
 //!
-//! **Invariants.** The minion sends its name only after it has checked the master: CA fingerprint against its pin, then the
-//! certificate, then cluster and generation, then the signature. Keys leave this module only when everything was checked.
+//! **Invariants.** The minion sends its name only after it has checked the master: CA fingerprint
+//! against its pin, then the certificate, then cluster and generation, then the signature. Keys
+//! leave this module only when everything was checked.
 //!
-//! **It refuses** trust on first use, names that the other side did not prove, and unknown versions.
+//! **It refuses** trust on first use, names that the other side did not prove, and unknown
+//! versions.
 
 mod noise;
 pub mod slot;
@@ -23,7 +27,9 @@ pub mod slot;
 pub use noise::{CipherError, ReceiveCipher, SendCipher};
 
 use crate::codec::{CodecError, Encoded, decode_bounded, encode};
-use crate::crypto::identity::{Fingerprint, Identity, PublicKey, Signature, SignatureError, Signed, Verified};
+use crate::crypto::identity::{
+    Fingerprint, Identity, PublicKey, Signature, SignatureError, Signed, Verified,
+};
 use crate::handshake::slot::Ticket;
 use crate::id::{ClusterId, MinionId};
 use crate::io::Entropy;
@@ -46,14 +52,18 @@ const MINION_CONTEXT: &str = "saltern session minion";
 pub enum HandshakeError {
     /// The other side speaks another version.
     #[error(
-        "the other side speaks session version {found}, this build speaks {SESSION_VERSION}: upgrade the older one"
+        "the other side speaks session version {found}, this build speaks {SESSION_VERSION}: \
+         upgrade the older one"
     )]
     Version {
         /// The version that was read.
         found: u8,
     },
     /// The master belongs to a cluster with another CA than the pinned one.
-    #[error("the master's cluster CA is {found}, this minion trusts only {expected}: check master and ca_fingerprint")]
+    #[error(
+        "the master's cluster CA is {found}, this minion trusts only {expected}: \
+         check master and ca_fingerprint"
+    )]
     WrongCa {
         /// The pinned fingerprint.
         expected: Fingerprint,
@@ -72,7 +82,10 @@ pub enum HandshakeError {
         found: ClusterId,
     },
     /// The master's certificate was issued before a restore or recovery that fenced it.
-    #[error("the master's certificate is of generation {found}, the lowest accepted is {lowest}: it was fenced off")]
+    #[error(
+        "the master's certificate is of generation {found}, the lowest accepted is {lowest}: \
+         it was fenced off"
+    )]
     OldGeneration {
         /// The lowest generation that the minion accepts.
         lowest: u64,
@@ -132,7 +145,8 @@ impl Encoded for MinionProof {
 pub struct Expectation {
     /// The fingerprint of the cluster CA, from the configuration or the join token.
     pub ca: Fingerprint,
-    /// The cluster, once the minion knows it. A certificate of another cluster is let through if its generation is above
+    /// The cluster, once the minion knows it. A certificate of another cluster is let through if
+    /// its generation is above
     /// [`Expectation::generation_min`]: such a master has to bring a master list that succeeds ours.
     pub cluster: Option<ClusterId>,
     /// The lowest generation that is accepted: that of the newest master list the minion has seen.
@@ -148,7 +162,8 @@ pub struct ProvenMaster {
     pub ca: PublicKey,
 }
 
-/// A proven minion. Proven is the key; whether it is accepted under that id is for the truth to say.
+/// A proven minion. Proven is the key; whether it is accepted under that id is for the truth to
+/// say.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProvenMinion {
     /// The id that it claims.
@@ -178,8 +193,14 @@ pub struct Initiator {
 }
 
 impl Initiator {
-    /// Starts a handshake of `minion`, whose key is `identity`. Ephemeral and static Noise keys come from `entropy`.
-    pub fn new(identity: Identity, minion: MinionId, expectation: Expectation, entropy: &dyn Entropy) -> Self {
+    /// Starts a handshake of `minion`, whose key is `identity`. Ephemeral and static Noise keys
+    /// come from `entropy`.
+    pub fn new(
+        identity: Identity,
+        minion: MinionId,
+        expectation: Expectation,
+        entropy: &dyn Entropy,
+    ) -> Self {
         Self { noise: Noise::initiator(entropy), identity, minion, expectation }
     }
 
@@ -188,7 +209,8 @@ impl Initiator {
         self.noise.write(1, &[SESSION_VERSION])
     }
 
-    /// The first message of a minion that was given a slot by this very master. Others would take it for another version.
+    /// The first message of a minion that was given a slot by this very master. Others would take
+    /// it for another version.
     pub fn hello_at_slot(&mut self, ticket: Ticket) -> Result<Vec<u8>, HandshakeError> {
         let mut payload = vec![SESSION_VERSION];
         payload.extend_from_slice(&ticket.to_bytes());
@@ -196,14 +218,18 @@ impl Initiator {
     }
 
     /// Checks the master's answer and gives the third message, after which the session stands.
-    pub fn handle_answer(mut self, message: &[u8]) -> Result<(Vec<u8>, Established<ProvenMaster>), HandshakeError> {
+    pub fn handle_answer(
+        mut self,
+        message: &[u8],
+    ) -> Result<(Vec<u8>, Established<ProvenMaster>), HandshakeError> {
         let hash = self.noise.hash();
         let body = self.noise.read(2, message)?;
         let proof: MasterProof = parse(2, &body)?;
         let peer = self.check(&proof, &hash)?;
         let hash = self.noise.hash();
         let signature = self.identity.sign(MINION_CONTEXT, &bound(&hash, self.noise.own_static()));
-        let proof = MinionProof { minion: self.minion, public_key: self.identity.public_key(), signature };
+        let proof =
+            MinionProof { minion: self.minion, public_key: self.identity.public_key(), signature };
         let answer = self.noise.write(3, &encode(&proof))?;
         let (sender, receiver) = self.noise.split(3)?;
         Ok((answer, Established { peer, sender, receiver }))
@@ -216,11 +242,14 @@ impl Initiator {
         if found != expected {
             return Err(HandshakeError::WrongCa { expected, found });
         }
-        let certificate = proof.certificate.verify(&proof.ca).map_err(HandshakeError::NotCertified)?;
+        let certificate =
+            proof.certificate.verify(&proof.ca).map_err(HandshakeError::NotCertified)?;
         let foreign = self.expectation.cluster.filter(|expected| *expected != certificate.cluster);
-        // A higher generation under the same CA may be a cluster that was restored from ours: its master list has to say so,
-        // before anything else that it says counts.
-        if let Some(expected) = foreign.filter(|_| certificate.generation <= self.expectation.generation_min) {
+        // A higher generation under the same CA may be a cluster that was restored from ours: its
+        // master list has to say so, before anything else that it says counts.
+        if let Some(expected) =
+            foreign.filter(|_| certificate.generation <= self.expectation.generation_min)
+        {
             return Err(HandshakeError::WrongCluster { expected, found: certificate.cluster });
         }
         if certificate.generation < self.expectation.generation_min {
@@ -231,7 +260,10 @@ impl Initiator {
         certificate
             .public_key
             .verify(MASTER_CONTEXT, &bound(hash, &remote), &proof.signature)
-            .map_err(|_| HandshakeError::Forged { role: "master", claimed: certificate.public_key.fingerprint() })?;
+            .map_err(|_| HandshakeError::Forged {
+                role: "master",
+                claimed: certificate.public_key.fingerprint(),
+            })?;
         Ok(ProvenMaster { certificate, ca: proof.ca })
     }
 }
@@ -246,8 +278,14 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Starts the answering side of a master whose key is `identity`, certified by `certificate` under `ca`.
-    pub fn new(identity: Identity, certificate: Signed<Certificate>, ca: PublicKey, entropy: &dyn Entropy) -> Self {
+    /// Starts the answering side of a master whose key is `identity`, certified by `certificate`
+    /// under `ca`.
+    pub fn new(
+        identity: Identity,
+        certificate: Signed<Certificate>,
+        ca: PublicKey,
+        entropy: &dyn Entropy,
+    ) -> Self {
         Self { noise: Noise::responder(entropy), identity, certificate, ca }
     }
 
@@ -268,15 +306,17 @@ impl Responder {
     }
 
     /// Reads the third message, after which the session stands.
-    pub fn handle_proof(mut self, message: &[u8]) -> Result<Established<ProvenMinion>, HandshakeError> {
+    pub fn handle_proof(
+        mut self,
+        message: &[u8],
+    ) -> Result<Established<ProvenMinion>, HandshakeError> {
         let hash = self.noise.hash();
         let body = self.noise.read(3, message)?;
         let proof: MinionProof = parse(3, &body)?;
         let remote = self.noise.remote_static(3)?;
-        proof
-            .public_key
-            .verify(MINION_CONTEXT, &bound(&hash, &remote), &proof.signature)
-            .map_err(|_| HandshakeError::Forged { role: "minion", claimed: proof.public_key.fingerprint() })?;
+        proof.public_key.verify(MINION_CONTEXT, &bound(&hash, &remote), &proof.signature).map_err(
+            |_| HandshakeError::Forged { role: "minion", claimed: proof.public_key.fingerprint() },
+        )?;
         let (sender, receiver) = self.noise.split(3)?;
         let peer = ProvenMinion { minion: proof.minion, public_key: proof.public_key };
         Ok(Established { peer, sender, receiver })
@@ -293,7 +333,8 @@ fn bound(hash: &[u8; 32], noise_static: &[u8; 32]) -> [u8; 64] {
 
 /// Decodes a payload.
 fn parse<T: Encoded>(step: u8, body: &[u8]) -> Result<T, HandshakeError> {
-    decode_bounded(body, NOISE_MESSAGE_BYTES_MAX).map_err(|cause| HandshakeError::Malformed { step, cause })
+    decode_bounded(body, NOISE_MESSAGE_BYTES_MAX)
+        .map_err(|cause| HandshakeError::Malformed { step, cause })
 }
 
 #[cfg(all(test, feature = "fuzzing"))]

@@ -1,7 +1,9 @@
-//! The Noise protocol itself: one pattern, our random source, and a transport that splits into two halves.
+//! The Noise protocol itself: one pattern, our random source, and a transport that splits into two
+//! halves.
 //!
-//! Nonces are implicit: each half counts its messages, so a message that is lost, repeated or moved fails to decrypt and
-//! ends the session. A half counts to 2^64 − 2 at most, which no session reaches.
+//! Nonces are implicit: each half counts its messages, so a message that is lost, repeated or moved
+//! fails to decrypt and ends the session. A half counts to 2^64 − 2 at most, which no session
+//! reaches.
 
 use super::HandshakeError;
 use crate::io::{Entropy, draw};
@@ -19,7 +21,8 @@ use zeroize::Zeroizing;
 /// The one pattern that is spoken.
 const PATTERN: &str = "Noise_XX_25519_AESGCM_SHA256";
 
-/// Hashed into the handshake, so that this protocol's messages fit no other use of the same pattern.
+/// Hashed into the handshake, so that this protocol's messages fit no other use of the same
+/// pattern.
 const PROLOGUE: &[u8] = b"saltern session";
 
 /// Length of the tag of AES-GCM, in bytes.
@@ -73,7 +76,10 @@ impl Noise {
         Self::new(entropy, false)
     }
 
-    #[expect(clippy::expect_used, reason = "the pattern is a constant and every primitive of it is compiled in")]
+    #[expect(
+        clippy::expect_used,
+        reason = "the pattern is a constant and every primitive of it is compiled in"
+    )]
     fn new(entropy: &dyn Entropy, initiator: bool) -> Self {
         let secret = Zeroizing::new(draw::<32>(entropy));
         let resolver = SeededResolver { seed: Zeroizing::new(draw::<32>(entropy)) };
@@ -110,7 +116,10 @@ impl Noise {
     pub(super) fn write(&mut self, step: u8, payload: &[u8]) -> Result<Vec<u8>, HandshakeError> {
         // Two keys of 32 bytes and two tags at most.
         let mut message = vec![0; payload.len() + 2 * (32 + TAG_BYTES)];
-        let len = self.state.write_message(payload, &mut message).map_err(|_| HandshakeError::Tampered { step })?;
+        let len = self
+            .state
+            .write_message(payload, &mut message)
+            .map_err(|_| HandshakeError::Tampered { step })?;
         message.truncate(len);
         Ok(message)
     }
@@ -121,14 +130,20 @@ impl Noise {
             return Err(HandshakeError::Tampered { step });
         }
         let mut payload = vec![0; message.len()];
-        let len = self.state.read_message(message, &mut payload).map_err(|_| HandshakeError::Tampered { step })?;
+        let len = self
+            .state
+            .read_message(message, &mut payload)
+            .map_err(|_| HandshakeError::Tampered { step })?;
         payload.truncate(len);
         Ok(payload)
     }
 
     /// The two halves of the finished handshake.
     pub(super) fn split(self, step: u8) -> Result<(SendCipher, ReceiveCipher), HandshakeError> {
-        let state = self.state.into_stateless_transport_mode().map_err(|_| HandshakeError::Tampered { step })?;
+        let state = self
+            .state
+            .into_stateless_transport_mode()
+            .map_err(|_| HandshakeError::Tampered { step })?;
         let state = Arc::new(state);
         Ok((SendCipher { state: state.clone(), nonce: 0 }, ReceiveCipher { state, nonce: 0 }))
     }

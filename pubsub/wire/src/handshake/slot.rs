@@ -1,4 +1,5 @@
-//! A place in the queue of minions that want to attach: what a master says instead of a handshake when too many come at once.
+//! A place in the queue of minions that want to attach: what a master says instead of a handshake
+//! when too many come at once.
 //!
 //! ```text
 //!   minion ── hello ─────────────▶ master     over its rate: before any cryptography
@@ -7,11 +8,12 @@
 //!          ── hello · ticket ────▶            at its slot it goes before minions without a ticket
 //! ```
 //!
-//! A slot is no error: a minion that holds one has been counted, and comes back once. What travels here is not encrypted and
-//! proves nothing; a stolen ticket opens one handshake, which the thief could have asked for anyway.
+//! A slot is no error: a minion that holds one has been counted, and comes back once. What travels
+//! here is not encrypted and proves nothing; a stolen ticket opens one handshake, which the thief
+//! could have asked for anyway.
 //!
-//! **Invariants.** A slot is shorter than every second message of a handshake, so the two are never mistaken for each other.
-//! A ticket is shown only to the address that gave it.
+//! **Invariants.** A slot is shorter than every second message of a handshake, so the two are never
+//! mistaken for each other. A ticket is shown only to the address that gave it.
 
 use crate::handshake::SESSION_VERSION;
 
@@ -21,7 +23,8 @@ pub const SLOT_WAIT_MS_MAX: u32 = 60_000;
 /// Length of a ticket, in bytes.
 const TICKET_BYTES: usize = 24;
 
-/// Length of a slot, in bytes: a mark, the wait, the ticket. A handshake's second message has two keys and a tag at least.
+/// Length of a slot, in bytes: a mark, the wait, the ticket. A handshake's second message has two
+/// keys and a tag at least.
 const SLOT_BYTES: usize = 1 + 4 + TICKET_BYTES;
 
 /// First byte of a slot.
@@ -44,7 +47,8 @@ pub struct Ticket {
 pub struct Slot {
     /// In so many milliseconds.
     pub wait_ms: u32,
-    /// To be shown then. Without one, nothing was reserved: the queue is full, and the minion starts over next time.
+    /// To be shown then. Without one, nothing was reserved: the queue is full, and the minion
+    /// starts over next time.
     pub ticket: Option<Ticket>,
 }
 
@@ -67,7 +71,8 @@ impl Ticket {
         (number != 0).then_some(Self { number, secret })
     }
 
-    /// The ticket in a minion's first message. Costs nothing: the message is neither decrypted nor believed.
+    /// The ticket in a minion's first message. Costs nothing: the message is neither decrypted nor
+    /// believed.
     #[must_use]
     pub fn in_hello(message: &[u8]) -> Option<Self> {
         let (version, ticket) = message.get(EPHEMERAL_BYTES..)?.split_first()?;
@@ -88,14 +93,16 @@ impl Slot {
         bytes
     }
 
-    /// Whether a master's first message is a slot. The wait is never longer than [`SLOT_WAIT_MS_MAX`].
+    /// Whether a master's first message is a slot. The wait is never longer than
+    /// [`SLOT_WAIT_MS_MAX`].
     #[must_use]
     pub fn from_bytes(message: &[u8]) -> Option<Self> {
         let bytes: &[u8; SLOT_BYTES] = message.try_into().ok()?;
         let (mark, rest) = bytes.split_first()?;
         let (wait, ticket) = rest.split_first_chunk::<4>()?;
         let wait_ms = u32::from_be_bytes(*wait).min(SLOT_WAIT_MS_MAX);
-        (*mark == SLOT_MARK).then_some(Self { wait_ms, ticket: Ticket::from_bytes(ticket.try_into().ok()?) })
+        (*mark == SLOT_MARK)
+            .then_some(Self { wait_ms, ticket: Ticket::from_bytes(ticket.try_into().ok()?) })
     }
 }
 
@@ -115,7 +122,10 @@ mod tests {
         let full = Slot { wait_ms: 9, ticket: None };
         assert_eq!(Slot::from_bytes(&full.to_bytes()), Some(full), "no ticket");
         let ages = Slot { wait_ms: u32::MAX, ticket: None };
-        assert_eq!(Slot::from_bytes(&ages.to_bytes()).map(|slot| slot.wait_ms), Some(SLOT_WAIT_MS_MAX));
+        assert_eq!(
+            Slot::from_bytes(&ages.to_bytes()).map(|slot| slot.wait_ms),
+            Some(SLOT_WAIT_MS_MAX)
+        );
     }
 
     proptest! {

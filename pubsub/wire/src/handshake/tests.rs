@@ -54,7 +54,11 @@ fn world() -> World {
 
 impl World {
     fn expectation(&self) -> Expectation {
-        Expectation { ca: self.ca.public_key().fingerprint(), cluster: Some(cluster()), generation_min: 3 }
+        Expectation {
+            ca: self.ca.public_key().fingerprint(),
+            cluster: Some(cluster()),
+            generation_min: 3,
+        }
     }
 
     fn initiator(&self) -> Initiator {
@@ -67,7 +71,11 @@ impl World {
     }
 
     /// What the minion says to `responder`.
-    fn verdict(&self, initiator: Initiator, mut responder: Responder) -> Result<ProvenMaster, HandshakeError> {
+    fn verdict(
+        &self,
+        initiator: Initiator,
+        mut responder: Responder,
+    ) -> Result<ProvenMaster, HandshakeError> {
         let mut initiator = initiator;
         let hello = initiator.hello().expect("hello");
         let answer = responder.handle_hello(&hello).expect("answer");
@@ -84,7 +92,10 @@ fn the_right_pair_comes_together_and_talks_both_ways() {
     let answer = responder.handle_hello(&hello).expect("answer");
     let (proof, mut minion) = initiator.handle_answer(&answer).expect("master accepted");
     let mut master = responder.handle_proof(&proof).expect("minion accepted");
-    assert_eq!(master.peer, ProvenMinion { minion: world.id.clone(), public_key: world.minion.public_key() });
+    assert_eq!(
+        master.peer,
+        ProvenMinion { minion: world.id.clone(), public_key: world.minion.public_key() }
+    );
     assert_eq!(minion.peer.certificate.public_key, world.master.public_key());
     assert_eq!(minion.peer.ca, world.ca.public_key());
     for text in [b"one".as_slice(), b"", &[7; NOISE_BODY]] {
@@ -123,7 +134,11 @@ fn a_message_of_a_session_passes_once_and_in_order() {
     let second = minion.sender.encrypt(b"second").expect("encrypt");
     assert_eq!(master.receiver.decrypt(&second), Err(CipherError::Tampered { nonce: 0 }), "moved");
     assert!(master.receiver.decrypt(&first).is_ok());
-    assert_eq!(master.receiver.decrypt(&first), Err(CipherError::Tampered { nonce: 1 }), "repeated");
+    assert_eq!(
+        master.receiver.decrypt(&first),
+        Err(CipherError::Tampered { nonce: 1 }),
+        "repeated"
+    );
     assert!(minion.receiver.decrypt(&second).is_err(), "reflected");
     let large = minion.sender.encrypt(&vec![0; NOISE_BODY + 1]);
     assert_eq!(large, Err(CipherError::Large { len: NOISE_BODY + 1, max: NOISE_BODY }));
@@ -134,17 +149,22 @@ fn a_master_of_another_ca_is_refused() {
     let world = world();
     let other = Identity::from_seed([9; 32]);
     let certificate = certificate(&world.master, 3, &other);
-    let responder = Responder::new(world.master.clone(), certificate, other.public_key(), &entropy(22));
+    let responder =
+        Responder::new(world.master.clone(), certificate, other.public_key(), &entropy(22));
     let expected = world.ca.public_key().fingerprint();
     let found = other.public_key().fingerprint();
-    assert_eq!(world.verdict(world.initiator(), responder).err(), Some(HandshakeError::WrongCa { expected, found }));
+    assert_eq!(
+        world.verdict(world.initiator(), responder).err(),
+        Some(HandshakeError::WrongCa { expected, found })
+    );
 }
 
 #[test]
 fn a_certificate_that_the_ca_did_not_sign_is_refused() {
     let world = world();
     let self_made = certificate(&world.master, 3, &Identity::from_seed([9; 32]));
-    let responder = Responder::new(world.master.clone(), self_made, world.ca.public_key(), &entropy(22));
+    let responder =
+        Responder::new(world.master.clone(), self_made, world.ca.public_key(), &entropy(22));
     let expect = HandshakeError::NotCertified(SignatureError::Forged);
     assert_eq!(world.verdict(world.initiator(), responder).err(), Some(expect));
 }
@@ -155,7 +175,8 @@ fn a_stolen_certificate_does_not_help_without_its_key() {
     let thief = Identity::from_seed([66; 32]);
     let certificate = certificate(&world.master, 3, &world.ca);
     let responder = Responder::new(thief, certificate, world.ca.public_key(), &entropy(22));
-    let expect = HandshakeError::Forged { role: "master", claimed: world.master.public_key().fingerprint() };
+    let expect =
+        HandshakeError::Forged { role: "master", claimed: world.master.public_key().fingerprint() };
     assert_eq!(world.verdict(world.initiator(), responder).err(), Some(expect));
 }
 
@@ -164,20 +185,29 @@ fn another_cluster_and_a_fenced_generation_are_refused() {
     let world = world();
     let elsewhere = ClusterId::from_bytes([6; 16]);
     let expectation = Expectation { cluster: Some(elsewhere), ..world.expectation() };
-    let initiator = Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
+    let initiator =
+        Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
     let expect = HandshakeError::WrongCluster { expected: elsewhere, found: cluster() };
     assert_eq!(world.verdict(initiator, world.responder()).err(), Some(expect));
-    // A cluster that was restored from ours has a higher generation; its master list decides, and comes later.
-    let expectation = Expectation { cluster: Some(elsewhere), generation_min: 2, ..world.expectation() };
-    let initiator = Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
+    // A cluster that was restored from ours has a higher generation; its master list decides, and
+    // comes later.
+    let expectation =
+        Expectation { cluster: Some(elsewhere), generation_min: 2, ..world.expectation() };
+    let initiator =
+        Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
     assert!(world.verdict(initiator, world.responder()).is_ok(), "it may be a successor");
     let expectation = Expectation { generation_min: 4, ..world.expectation() };
-    let initiator = Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
+    let initiator =
+        Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
     let expect = HandshakeError::OldGeneration { lowest: 4, found: 3 };
     assert_eq!(world.verdict(initiator, world.responder()).err(), Some(expect));
     let expectation = Expectation { cluster: None, ..world.expectation() };
-    let initiator = Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
-    assert!(world.verdict(initiator, world.responder()).is_ok(), "a minion that does not know its cluster yet");
+    let initiator =
+        Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
+    assert!(
+        world.verdict(initiator, world.responder()).is_ok(),
+        "a minion that does not know its cluster yet"
+    );
 }
 
 #[test]
@@ -185,7 +215,9 @@ fn a_minion_that_claims_a_foreign_key_is_refused() {
     let world = world();
     let mut responder = world.responder();
     let mut noise = Noise::initiator(&entropy(11));
-    let answer = responder.handle_hello(&noise.write(1, &[SESSION_VERSION]).expect("hello")).expect("answer");
+    let answer = responder
+        .handle_hello(&noise.write(1, &[SESSION_VERSION]).expect("hello"))
+        .expect("answer");
     noise.read(2, &answer).expect("read");
     let thief = Identity::from_seed([66; 32]);
     let signature = thief.sign(MINION_CONTEXT, &bound(&noise.hash(), noise.own_static()));
@@ -205,10 +237,12 @@ fn a_recorded_proof_is_worth_nothing_in_another_session() {
     let answer = responder.handle_hello(&hello).expect("answer");
     let (proof, _) = initiator.handle_answer(&answer).expect("accepted");
     let certificate = certificate(&world.master, 3, &world.ca);
-    let mut later = Responder::new(world.master.clone(), certificate, world.ca.public_key(), &entropy(33));
+    let mut later =
+        Responder::new(world.master.clone(), certificate, world.ca.public_key(), &entropy(33));
     later.handle_hello(&hello).expect("a hello is anonymous");
     assert_eq!(later.handle_proof(&proof).err(), Some(HandshakeError::Tampered { step: 3 }));
-    let mut fresh = Initiator::new(world.minion.clone(), world.id.clone(), world.expectation(), &entropy(44));
+    let mut fresh =
+        Initiator::new(world.minion.clone(), world.id.clone(), world.expectation(), &entropy(44));
     fresh.hello().expect("hello");
     assert_eq!(fresh.handle_answer(&answer).err(), Some(HandshakeError::Tampered { step: 2 }));
 }
@@ -234,7 +268,8 @@ fn every_changed_byte_of_every_message_is_refused() {
     };
     let lengths = pristine(None).expect("untouched");
     for (step, len) in (1..).zip(lengths) {
-        // The highest bit of an X25519 public key carries nothing, but bit 0 that is flipped here always counts.
+        // The highest bit of an X25519 public key carries nothing, but bit 0 that is flipped here
+        // always counts.
         for at in (0..len).step_by(7).chain([len - 1]) {
             assert!(pristine(Some((step, at))).is_err(), "message {step}, byte {at}");
         }

@@ -1,11 +1,13 @@
-//! The memory and the steps that one request may spend on parsing, compiling and matching its patterns.
+//! The memory and the steps that one request may spend on parsing, compiling and matching its
+//! patterns.
 //!
-//! A step is about one comparison of a character: a few nanoseconds in a release build. Steps are counted, not timed, so the same
-//! input always gets the same answer, however busy the machine is.
+//! A step is about one comparison of a character: a few nanoseconds in a release build. Steps are
+//! counted, not timed, so the same input always gets the same answer, however busy the machine is.
 
 use crate::limits::{TARGET_MEMORY_BYTES_MAX, TARGET_STEPS_MAX};
 
-/// What is left to spend. One budget covers all patterns of a request and all minions that they are matched against.
+/// What is left to spend. One budget covers all patterns of a request and all minions that they are
+/// matched against.
 #[derive(Debug)]
 pub struct Budget {
     steps: u64,
@@ -32,19 +34,22 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Returns the budget of one request. Spending all of it takes too long for the threads of an async runtime.
+    /// Returns the budget of one request. Spending all of it takes too long for the threads of an
+    /// async runtime.
     pub const fn full() -> Self {
         Self::new(TARGET_STEPS_MAX, TARGET_MEMORY_BYTES_MAX)
     }
 
-    /// Returns the budget for compiling a stored target, or for filtering a list by a glob. Both are only a part of a request.
+    /// Returns the budget for compiling a stored target, or for filtering a list by a glob. Both
+    /// are only a part of a request.
     pub const fn small() -> Self {
         Self::new(4_000_000, 4 << 20)
     }
 
     /// Returns a budget of about a millisecond, which is enough for `web-*` on 10,000 minions.
     ///
-    /// It is for a first attempt on the threads of a runtime. If it runs out, try again elsewhere with [`Budget::full`].
+    /// It is for a first attempt on the threads of a runtime. If it runs out, try again elsewhere
+    /// with [`Budget::full`].
     pub const fn quick() -> Self {
         Self::new(250_000, 256 << 10)
     }
@@ -80,6 +85,10 @@ impl Budget {
 
     /// Checks that there is room for temporary memory, without charging for it.
     pub(crate) fn check_room(&self, bytes: usize) -> Result<(), OverBudget> {
-        if bytes > self.bytes_max - self.bytes { Err(OverBudget::Memory(self.bytes_max)) } else { Ok(()) }
+        if bytes > self.bytes_max - self.bytes {
+            Err(OverBudget::Memory(self.bytes_max))
+        } else {
+            Ok(())
+        }
     }
 }

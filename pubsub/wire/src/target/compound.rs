@@ -7,9 +7,9 @@
 //!   word := "(" any ")" | "G@" grain:glob | "E@" regex | "L@" id,id | "I@" key:glob | "J@" key:regex | glob
 //! ```
 //!
-//! Words are divided by white space. Parentheses may also touch a word: an opening one before it, and a closing one that has
-//! no opening one inside the same word, so that `(E@web-(a|b) or db*)` reads as people mean it. Only parentheses recurse, at
-//! most [`TARGET_DEPTH_MAX`] deep.
+//! Words are divided by white space. Parentheses may also touch a word: an opening one before it,
+//! and a closing one that has no opening one inside the same word, so that `(E@web-(a|b) or db*)`
+//! reads as people mean it. Only parentheses recurse, at most [`TARGET_DEPTH_MAX`] deep.
 
 use super::{Compiler, Node, TargetError, shown};
 use crate::limits::TARGET_DEPTH_MAX;
@@ -24,7 +24,9 @@ pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetEr
     let node = parser.any()?;
     match parser.peek() {
         None => Ok(node),
-        Some(word) => Err(word.unexpected("'and', 'or' or the end; for a blank inside a value write ?")),
+        Some(word) => {
+            Err(word.unexpected("'and', 'or' or the end; for a blank inside a value write ?"))
+        }
     }
 }
 
@@ -134,7 +136,8 @@ impl<'a> Parser<'a, '_> {
     fn word(&mut self) -> Result<Node, TargetError> {
         let Some(word) = self.peek() else { return Err(self.ended(OPERAND)) };
         self.at += 1;
-        // The node is held in a vector that grows by doubling, and is copied once when ids are merged.
+        // The node is held in a vector that grows by doubling, and is copied once when ids are
+        // merged.
         self.compiler.budget.keep(4 * size_of::<Node>())?;
         match word.text {
             "(" => self.parenthesis(word.position),
@@ -163,13 +166,18 @@ impl<'a> Parser<'a, '_> {
     /// The expression ended where something was due.
     fn ended(&self, expected: &'static str) -> TargetError {
         match self.words.last() {
-            Some(last) => TargetError::Unfinished { word: shown(last.text), position: last.position, expected },
+            Some(last) => TargetError::Unfinished {
+                word: shown(last.text),
+                position: last.position,
+                expected,
+            },
             None => TargetError::Empty,
         }
     }
 }
 
-/// Turns `a or b or c` into one set of ids, so that thousands of them cost one lookup for each minion.
+/// Turns `a or b or c` into one set of ids, so that thousands of them cost one lookup for each
+/// minion.
 fn merge_ids(nodes: Vec<Node>) -> Vec<Node> {
     let mut ids = BTreeSet::new();
     let mut merged = Vec::new();
@@ -182,7 +190,8 @@ fn merge_ids(nodes: Vec<Node>) -> Vec<Node> {
     merged
 }
 
-/// Turns `not a and not b` into one set of ids. It comes first, so that the grains of an excluded minion are never matched.
+/// Turns `not a and not b` into one set of ids. It comes first, so that the grains of an excluded
+/// minion are never matched.
 fn merge_excluded_ids(nodes: Vec<Node>) -> Vec<Node> {
     let mut ids = BTreeSet::new();
     let mut merged = Vec::new();
@@ -217,12 +226,15 @@ fn single(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
 fn operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetError> {
     let Word { text, position } = word;
     let mut chars = text.chars();
-    let (Some(engine), Some('@')) = (chars.next(), chars.next()) else { return compiler.glob(text, position) };
+    let (Some(engine), Some('@')) = (chars.next(), chars.next()) else {
+        return compiler.glob(text, position);
+    };
     let body = chars.as_str();
     if body.is_empty() && matches!(engine, 'G' | 'E' | 'L') {
         return Err(word.unexpected("something after the '@', without a space"));
     }
-    let unsupported = |meaning| TargetError::Unsupported { word: shown(text), position, engine, meaning };
+    let unsupported =
+        |meaning| TargetError::Unsupported { word: shown(text), position, engine, meaning };
     match engine {
         'G' => compiler.grain(body, position + 2),
         'E' => compiler.regex(body, position + 2),

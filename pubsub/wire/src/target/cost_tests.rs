@@ -1,4 +1,5 @@
-//! What targets and the patterns of tokens may cost: hostile ones are refused within the budget, and large honest ones fit it.
+//! What targets and the patterns of tokens may cost: hostile ones are refused within the budget,
+//! and large honest ones fit it.
 
 use crate::access::{AccessError, CallPattern, Denied, Grant, Role};
 use crate::function::Invocation;
@@ -46,17 +47,26 @@ fn no_target_takes_more_memory_than_the_budget() {
         compound(format!("E@({}){{9999}}", ["abcdefgh"; 2000].join("|"))),
         compound("E@((((a{9999}){9999}){9999}){9999}){9999}".into()),
     ];
-    let either = ["a", "?", "L@a", "E@a", "G@a:b", "(not a)", "[a]*[a]*[a]", &"[".repeat(1000)].map(filled);
+    let either =
+        ["a", "?", "L@a", "E@a", "G@a:b", "(not a)", "[a]*[a]*[a]", &"[".repeat(1000)].map(filled);
     let regexes = ["a", ".", "a|", "()", "a*", "[ab]", r"\b", "(?i)a", "ä"]
         .map(|piece| compound(format!("E@{}", piece.repeat(43_000 / piece.len()))));
 
     for (number, target) in refused.iter().chain(&either).chain(&regexes).enumerate() {
         let mut error = None;
-        let peak = allocation_counter::measure(|| error = target.job_matcher(&mut Budget::full()).err()).bytes_max;
+        let peak =
+            allocation_counter::measure(|| error = target.job_matcher(&mut Budget::full()).err())
+                .bytes_max;
 
-        assert!(peak as usize <= TARGET_MEMORY_BYTES_MAX + COMPILER_BYTES, "{target:.40} took {peak} bytes");
+        assert!(
+            peak as usize <= TARGET_MEMORY_BYTES_MAX + COMPILER_BYTES,
+            "{target:.40} took {peak} bytes"
+        );
         let is_too_expensive = matches!(error, Some(TargetError::Cost(_)));
-        assert!(is_too_expensive || (error.is_none() && number >= refused.len()), "{target:.40}: {error:?}");
+        assert!(
+            is_too_expensive || (error.is_none() && number >= refused.len()),
+            "{target:.40}: {error:?}"
+        );
     }
 }
 
@@ -73,7 +83,9 @@ fn a_target_by_pillar_is_refused_before_it_is_compiled_where_it_is_not_allowed()
 fn a_spent_budget_is_an_error_even_under_not() {
     let data = map(json!({"x": "a".repeat(100_000)}));
     let slow_glob = format!("x:*{}b*", "?".repeat(1000));
-    for expression in [format!("G@{slow_glob}"), format!("not G@{slow_glob}"), "not J@x:a*a{999}b".into()] {
+    for expression in
+        [format!("G@{slow_glob}"), format!("not G@{slow_glob}"), "not J@x:a*a{999}b".into()]
+    {
         let mut budget = Budget::small();
         let matcher = compound(expression).job_matcher(&mut budget).expect("it compiles");
 
@@ -91,11 +103,15 @@ fn large_honest_targets_fit_the_budget_on_ten_thousand_minions() {
         (joined(500, " or ", |n| format!("web-{n:04}?.*")), 5_000),
         (joined(100, " or ", |n| format!("G@rack:r{n}")), 0),
         (format!(r"E@web-({})\.", joined(3_000, "|", |n| format!("{n:05}"))), 3_000),
-        (r"G@os:Deb* and G@roles:web and E@\w{1,63}-\d+\..*\.org$ and not *-0000[0-9].*".into(), 9_990),
+        (
+            r"G@os:Deb* and G@roles:web and E@\w{1,63}-\d+\..*\.org$ and not *-0000[0-9].*".into(),
+            9_990,
+        ),
     ] {
         let target = compound(expression);
         let mut budget = Budget::full();
-        let matcher = target.matcher(&mut budget).unwrap_or_else(|error| panic!("{target:.40}: {error}"));
+        let matcher =
+            target.matcher(&mut budget).unwrap_or_else(|error| panic!("{target:.40}: {error}"));
 
         let mut meant = 0;
         for number in 0..10_000 {
@@ -112,7 +128,10 @@ fn an_ordinary_glob_fits_the_quick_budget_on_ten_thousand_minions() {
     let mut budget = Budget::quick();
     let matcher = Target::glob("web-*.org").matcher(&mut budget).expect("a glob");
 
-    assert!((0..10_000).all(|number| matcher.matches(&id(number), &Map::new(), &mut budget) == Ok(true)));
+    assert!(
+        (0..10_000)
+            .all(|number| matcher.matches(&id(number), &Map::new(), &mut budget) == Ok(true))
+    );
 }
 
 #[test]

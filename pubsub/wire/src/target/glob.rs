@@ -1,11 +1,14 @@
-//! Globs with the meaning of Python's `fnmatch.fnmatchcase`, which is what Salt's operators have in their fingers.
+//! Globs with the meaning of Python's `fnmatch.fnmatchcase`, which is what Salt's operators have in
+//! their fingers.
 //!
-//! `*` any text, `?` one character, `[seq]` one of, `[!seq]` none of; a `[` that is never closed stands for itself, a
-//! backslash has no special meaning, and nothing is special about dots or slashes.
+//! `*` any text, `?` one character, `[seq]` one of, `[!seq]` none of; a `[` that is never closed
+//! stands for itself, a backslash has no special meaning, and nothing is special about dots or
+//! slashes.
 //!
-//! The stars divide a glob into segments. The first segment has to fit the start of the text, and the last one its end. Each of the
-//! others is searched for from left to right, without going back. That takes linear time, unless such a segment has a `?` or a set:
-//! then it may take the length of the text times that of the segment.
+//! The stars divide a glob into segments. The first segment has to fit the start of the text, and
+//! the last one its end. Each of the others is searched for from left to right, without going back.
+//! That takes linear time, unless such a segment has a `?` or a set: then it may take the length of
+//! the text times that of the segment.
 
 use super::budget::{Budget, OverBudget};
 
@@ -84,7 +87,8 @@ impl Glob {
 
     /// Returns whether all of `text` fits, without a limit on the steps.
     ///
-    /// Use it if the glob is trusted or [`Glob::steps_max`] was checked. Otherwise use [`Glob::matches_within`].
+    /// Use it if the glob is trusted or [`Glob::steps_max`] was checked. Otherwise use
+    /// [`Glob::matches_within`].
     pub fn matches(&self, text: &str) -> bool {
         self.matches_within(text, &mut Budget::new(u64::MAX, 0)) == Ok(true)
     }
@@ -107,12 +111,14 @@ impl Glob {
         let len = len as u64;
         let searched = self.starred.split_last().map_or(&[][..], |(_, middle)| middle);
 
-        // The searches never go back, so each position of the text is a starting point for only one of them.
+        // The searches never go back, so each position of the text is a starting point for only one
+        // of them.
         let search_steps = |segment: &Segment| match segment {
             Segment::Text(_) => len / SEARCH_BYTES_PER_STEP,
             Segment::Tokens(_) => len * segment.steps(),
         };
-        let searching = searched.iter().map(search_steps).max().unwrap_or(0) + SEARCH_STEPS * searched.len() as u64;
+        let searching = searched.iter().map(search_steps).max().unwrap_or(0)
+            + SEARCH_STEPS * searched.len() as u64;
         searching + self.segments().map(Segment::steps).sum::<u64>()
     }
 
@@ -156,7 +162,11 @@ impl Segment {
     }
 
     /// Returns the rest of `text` if it begins with this segment.
-    fn strip_prefix<'a>(&self, text: &'a str, budget: &mut Budget) -> Result<Option<&'a str>, OverBudget> {
+    fn strip_prefix<'a>(
+        &self,
+        text: &'a str,
+        budget: &mut Budget,
+    ) -> Result<Option<&'a str>, OverBudget> {
         match self {
             Self::Text(own) => budget.spend(self.steps()).map(|()| text.strip_prefix(own.as_str())),
             Self::Tokens(tokens) => {
@@ -172,7 +182,11 @@ impl Segment {
     }
 
     /// Returns the rest of `text` if it ends with this segment.
-    fn strip_suffix<'a>(&self, text: &'a str, budget: &mut Budget) -> Result<Option<&'a str>, OverBudget> {
+    fn strip_suffix<'a>(
+        &self,
+        text: &'a str,
+        budget: &mut Budget,
+    ) -> Result<Option<&'a str>, OverBudget> {
         match self {
             Self::Text(own) => budget.spend(self.steps()).map(|()| text.strip_suffix(own.as_str())),
             Self::Tokens(tokens) => {
@@ -188,12 +202,18 @@ impl Segment {
     }
 
     /// Returns what follows the first occurrence of this segment in `text`.
-    fn skip_past<'a>(&self, text: &'a str, budget: &mut Budget) -> Result<Option<&'a str>, OverBudget> {
+    fn skip_past<'a>(
+        &self,
+        text: &'a str,
+        budget: &mut Budget,
+    ) -> Result<Option<&'a str>, OverBudget> {
         match self {
             Self::Text(own) if own.len() > text.len() => Ok(None),
             Self::Text(own) => {
                 let end = text.find(own.as_str()).map(|start| start + own.len());
-                budget.spend(SEARCH_STEPS + end.unwrap_or(text.len()) as u64 / SEARCH_BYTES_PER_STEP)?;
+                budget.spend(
+                    SEARCH_STEPS + end.unwrap_or(text.len()) as u64 / SEARCH_BYTES_PER_STEP,
+                )?;
                 Ok(end.map(|end| &text[end..]))
             }
             Self::Tokens(_) => {
@@ -216,7 +236,9 @@ impl Token {
         Ok(match self {
             Self::One => true,
             Self::Char(own) => *own == c,
-            Self::Set { negated, ranges } => ranges.iter().any(|(low, high)| *low <= c && c <= *high) != *negated,
+            Self::Set { negated, ranges } => {
+                ranges.iter().any(|(low, high)| *low <= c && c <= *high) != *negated
+            }
         })
     }
 
@@ -230,12 +252,15 @@ impl Token {
     fn bytes(&self) -> usize {
         match self {
             Self::One | Self::Char(_) => size_of::<Self>(),
-            Self::Set { ranges, .. } => size_of::<Self>() + ranges.capacity() * size_of::<(char, char)>(),
+            Self::Set { ranges, .. } => {
+                size_of::<Self>() + ranges.capacity() * size_of::<(char, char)>()
+            }
         }
     }
 }
 
-/// Reads a set from behind its `[`; how many characters it took with its `]`. `None` if it is never closed.
+/// Reads a set from behind its `[`; how many characters it took with its `]`. `None` if it is never
+/// closed.
 fn set(chars: &[char]) -> Option<(Token, usize)> {
     let negated = chars.first() == Some(&'!');
     let start = usize::from(negated);
@@ -308,7 +333,10 @@ mod tests {
         let text = "a".repeat(100_000);
         let almost = "a".repeat(1000) + "b";
         for pattern in ["*a".repeat(500) + "b*", format!("*{almost}"), format!("*{almost}*")] {
-            assert_eq!(Glob::new(&pattern).matches_within(&text, &mut Budget::new(100_000, 0)), Ok(false));
+            assert_eq!(
+                Glob::new(&pattern).matches_within(&text, &mut Budget::new(100_000, 0)),
+                Ok(false)
+            );
         }
     }
 

@@ -1,11 +1,13 @@
 //! `grain:glob` over a minion's grains or pillar, with Salt's nesting.
 //!
-//! Every colon may divide the grain's path from its value, so all of them are tried, from the left: `ip6:fe80::1` finds the
-//! value `fe80::1` of `ip6`, and `disk:sda:*` finds that `disk` has `sda`. A list matches if one element does; an object
-//! matches only `*`, which asks whether the grain exists. Upper and lower case are the same in values, as in Salt, so that
-//! `True`, `true` and a boolean agree; in names of grains they are not.
+//! Every colon may divide the grain's path from its value, so all of them are tried, from the left:
+//! `ip6:fe80::1` finds the value `fe80::1` of `ip6`, and `disk:sda:*` finds that `disk` has `sda`.
+//! A list matches if one element does; an object matches only `*`, which asks whether the grain
+//! exists. Upper and lower case are the same in values, as in Salt, so that `True`, `true` and a
+//! boolean agree; in names of grains they are not.
 //!
-//! The grain `id` is always the id under which the minion's key was accepted, whatever the minion has reported.
+//! The grain `id` is always the id under which the minion's key was accepted, whatever the minion
+//! has reported.
 
 use super::TargetError;
 use super::budget::{Budget, OverBudget};
@@ -17,7 +19,8 @@ use crate::pillar::MASK;
 use crate::{Map, Value};
 use std::borrow::Cow;
 
-/// Most colons that are tried as the dividing one: grains nest two or three deep, an IPv6 address adds seven.
+/// Most colons that are tried as the dividing one: grains nest two or three deep, an IPv6 address
+/// adds seven.
 const SPLITS_MAX: usize = 16;
 
 /// Steps to look up a short name in a map.
@@ -65,8 +68,13 @@ impl GrainPattern {
         Ok(Self(splits))
     }
 
-    /// Parses `name:regex`. The text after the first colon has to compile. A later colon divides only if the text after it does.
-    pub(super) fn regex(text: &str, position: usize, budget: &mut Budget) -> Result<Self, TargetError> {
+    /// Parses `name:regex`. The text after the first colon has to compile. A later colon divides
+    /// only if the text after it does.
+    pub(super) fn regex(
+        text: &str,
+        position: usize,
+        budget: &mut Budget,
+    ) -> Result<Self, TargetError> {
         let mut splits = Vec::new();
         for (path, value) in divisions(text) {
             match Regex::new(value, position, Subject::Value, budget) {
@@ -80,7 +88,12 @@ impl GrainPattern {
     }
 
     /// Returns whether the grains of the minion `id` fit.
-    pub(super) fn matches(&self, id: &str, grains: &Map, budget: &mut Budget) -> Result<bool, OverBudget> {
+    pub(super) fn matches(
+        &self,
+        id: &str,
+        grains: &Map,
+        budget: &mut Budget,
+    ) -> Result<bool, OverBudget> {
         let found = any(self.0.iter().map(|split| match split.path.split_first() {
             Some((name, rest)) if name == "id" => split.found(&id.into(), rest, false, budget),
             Some(_) | None => split.found_in(grains, &split.path, false, budget),
@@ -113,15 +126,21 @@ fn any(answers: impl IntoIterator<Item = Decision>) -> Decision {
 }
 
 impl Split {
-    fn new(path: &str, value: &str, pattern: Pattern, budget: &mut Budget) -> Result<Self, OverBudget> {
+    fn new(
+        path: &str,
+        value: &str,
+        pattern: Pattern,
+        budget: &mut Budget,
+    ) -> Result<Self, OverBudget> {
         let names: Vec<String> = path.split(':').map(str::to_owned).collect();
         budget.spend(16 * names.len() as u64)?;
         budget.keep(size_of::<Self>() + names.capacity() * size_of::<String>() + path.len())?;
         Ok(Self { path: names, value: pattern, exists: value == "*" })
     }
 
-    /// Follows `path` into `map` and compares what is there. The path is at most [`SPLITS_MAX`] long, which bounds the
-    /// recursion. In data that is `masked`, a key or value with a mask could be any.
+    /// Follows `path` into `map` and compares what is there. The path is at most [`SPLITS_MAX`]
+    /// long, which bounds the recursion. In data that is `masked`, a key or value with a mask could
+    /// be any.
     fn found_in(&self, map: &Map, path: &[String], masked: bool, budget: &mut Budget) -> Decision {
         let Some((name, rest)) = path.split_first() else { return Ok(Some(self.exists)) };
         budget.spend(LOOKUP_STEPS + name.len() as u64 / 8)?;
@@ -141,7 +160,9 @@ impl Split {
     }
 
     fn found(&self, value: &Value, path: &[String], masked: bool, budget: &mut Budget) -> Decision {
-        let Some((name, rest)) = path.split_first() else { return self.fits(value, masked, budget) };
+        let Some((name, rest)) = path.split_first() else {
+            return self.fits(value, masked, budget);
+        };
         match value {
             Value::Object(map) => self.found_in(map, path, masked, budget),
             Value::Array(items) => {
@@ -149,7 +170,9 @@ impl Split {
                 let numbered = name.parse::<usize>().ok().and_then(|index| items.get(index));
                 let by_number = numbered.map(|item| self.found(item, rest, masked, budget));
                 let maps = items.iter().filter_map(Value::as_object);
-                any(by_number.into_iter().chain(maps.map(|map| self.found_in(map, path, masked, budget))))
+                any(by_number
+                    .into_iter()
+                    .chain(maps.map(|map| self.found_in(map, path, masked, budget))))
             }
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(Some(false)),
         }
@@ -163,7 +186,11 @@ impl Split {
             Value::Array(items) => {
                 budget.spend(items.len() as u64)?;
                 let fits = |item: &Value| {
-                    if item.is_array() { Ok(Some(self.exists)) } else { self.fits(item, masked, budget) }
+                    if item.is_array() {
+                        Ok(Some(self.exists))
+                    } else {
+                        self.fits(item, masked, budget)
+                    }
                 };
                 return any(items.iter().map(fits));
             }
@@ -239,7 +266,11 @@ mod tests {
             ("absent:*", false),
         ] {
             let pattern = GrainPattern::glob(text, &mut Budget::full()).expect(text);
-            assert_eq!(pattern.matches("web-1", &grains, &mut Budget::full()), Ok(expect), "{text}");
+            assert_eq!(
+                pattern.matches("web-1", &grains, &mut Budget::full()),
+                Ok(expect),
+                "{text}"
+            );
         }
         for bad in ["", "os", ":", "os:", ":Debian"] {
             assert!(!GrainPattern::is_well_formed(bad), "{bad:?}");

@@ -5,15 +5,18 @@
 //!        as the operator wrote it                      a tree of nodes
 //! ```
 //!
-//! [`glob`] is Python's `fnmatch`, [`grain`] Salt's `grain:glob` with nesting and lists, [`compound`] the words and their
-//! precedence. A regular expression is matched from the start of the id, like Python's `re.match`.
+//! [`glob`] is Python's `fnmatch`, [`grain`] Salt's `grain:glob` with nesting and lists,
+//! [`compound`] the words and their precedence. A regular expression is matched from the start of
+//! the id, like Python's `re.match`.
 //!
-//! **Invariants.** Parsing ends on every input, without a panic and within the bounds of [`crate::limits`]; an error names
-//! the word, its position (characters, from 1) and the remedy. Parsing, compiling and matching all draw on one
-//! [`Budget`], because a target may come from a hostile minion (`mine.get`). Running out of it is an error, never a non-match.
+//! **Invariants.** Parsing ends on every input, without a panic and within the bounds of
+//! [`crate::limits`]; an error names the word, its position (characters, from 1) and the remedy.
+//! Parsing, compiling and matching all draw on one [`Budget`], because a target may come from a
+//! hostile minion (`mine.get`). Running out of it is an error, never a non-match.
 //!
-//! **It refuses** look-around and back-references (the engine has none), and Salt's matchers that need what this crate does
-//! not hold: node groups, subnets, ranges and regular expressions over grains. They are named in the refusal.
+//! **It refuses** look-around and back-references (the engine has none), and Salt's matchers that
+//! need what this crate does not hold: node groups, subnets, ranges and regular expressions over
+//! grains. They are named in the refusal.
 
 mod budget;
 pub mod compound;
@@ -72,7 +75,15 @@ impl TargetKind {
 
     /// The kind that Salt calls `name`.
     pub fn named(name: &str) -> Option<Self> {
-        let all = [Self::Glob, Self::Regex, Self::List, Self::Grain, Self::Compound, Self::Pillar, Self::PillarRegex];
+        let all = [
+            Self::Glob,
+            Self::Regex,
+            Self::List,
+            Self::Grain,
+            Self::Compound,
+            Self::Pillar,
+            Self::PillarRegex,
+        ];
         all.into_iter().find(|kind| kind.as_str() == name)
     }
 }
@@ -94,19 +105,24 @@ pub enum TargetError {
     #[error("the target is empty: write '*' for every minion")]
     Empty,
     /// Longer than [`TARGET_BYTES_MAX`].
-    #[error("the target has {len} bytes, the limit is {TARGET_BYTES_MAX}: target a grain, or split the job")]
+    #[error(
+        "the target has {len} bytes, the limit is {TARGET_BYTES_MAX}: target a grain, \
+         or split the job"
+    )]
     Long {
         /// Length found, in bytes.
         len: usize,
     },
     /// Compiling or matching it exceeds the budget.
     #[error(
-        "the target is too expensive: it needs {0}; use fewer or simpler patterns, or name the minions by a list or a label"
+        "the target is too expensive: it needs {0}; \
+         use fewer or simpler patterns, or name the minions by a list or a label"
     )]
     Cost(#[from] OverBudget),
     /// One glob is longer than [`TARGET_GLOB_BYTES_MAX`].
     #[error(
-        "the glob {glob:?}… at position {position} has {len} bytes, the limit is {TARGET_GLOB_BYTES_MAX}: for many names use -L or L@"
+        "the glob {glob:?}… at position {position} has {len} bytes, \
+         the limit is {TARGET_GLOB_BYTES_MAX}: for many names use -L or L@"
     )]
     LongGlob {
         /// Its beginning.
@@ -117,7 +133,10 @@ pub enum TargetError {
         len: usize,
     },
     /// Parentheses nest deeper than [`TARGET_DEPTH_MAX`].
-    #[error("the parenthesis at position {position} is nested deeper than {TARGET_DEPTH_MAX}: take some out")]
+    #[error(
+        "the parenthesis at position {position} is nested deeper than {TARGET_DEPTH_MAX}: \
+         take some out"
+    )]
     Deep {
         /// Where the first one too many stands.
         position: usize,
@@ -133,7 +152,10 @@ pub enum TargetError {
         cause: String,
     },
     /// A grain target without a grain or without a value.
-    #[error("{word:?} at position {position} is not a grain target: write GRAIN:GLOB, for example os:Debian")]
+    #[error(
+        "{word:?} at position {position} is not a grain target: write GRAIN:GLOB, \
+         for example os:Debian"
+    )]
     Grain {
         /// What was written.
         word: String,
@@ -141,7 +163,10 @@ pub enum TargetError {
         position: usize,
     },
     /// A pillar target without a key or without a value.
-    #[error("{word:?} at position {position} is not a pillar target: write KEY:PATTERN, for example role:web")]
+    #[error(
+        "{word:?} at position {position} is not a pillar target: write KEY:PATTERN, \
+         for example role:web"
+    )]
     Pillar {
         /// What was written.
         word: String,
@@ -149,7 +174,10 @@ pub enum TargetError {
         position: usize,
     },
     /// The pillar is asked about where it must not be.
-    #[error("only jobs are targeted by pillar, which is private to each minion: target a grain or a label")]
+    #[error(
+        "only jobs are targeted by pillar, which is private to each minion: \
+         target a grain or a label"
+    )]
     PillarIsPrivate,
     /// A list holds something that no minion can be called.
     #[error("the list holds at position {position}: {cause}")]
@@ -161,7 +189,9 @@ pub enum TargetError {
     },
     /// A matcher that Salt has and Saltern has not.
     #[error(
-        "{word:?} at position {position}: {engine}@ ({meaning}) is not supported yet; there are G@ (grain), E@ (regular expression), L@ (list), I@ and J@ (pillar) and plain globs"
+        "{word:?} at position {position}: {engine}@ ({meaning}) is not supported yet; \
+         there are G@ (grain), E@ (regular expression), L@ (list), \
+         I@ and J@ (pillar) and plain globs"
     )]
     Unsupported {
         /// What was written.
@@ -175,7 +205,9 @@ pub enum TargetError {
     },
     /// A letter that names no matcher.
     #[error(
-        "{word:?} at position {position}: there is no matcher {engine}@; there are G@ (grain), E@ (regular expression), L@ (list), I@ and J@ (pillar) and plain globs"
+        "{word:?} at position {position}: there is no matcher {engine}@; \
+         there are G@ (grain), E@ (regular expression), L@ (list), \
+         I@ and J@ (pillar) and plain globs"
     )]
     NoSuchEngine {
         /// What was written.
@@ -221,7 +253,8 @@ impl Target {
 
     /// Compiles the expression within `budget`. The result matches any number of minions.
     ///
-    /// A target by pillar is refused: with `mine.get` a minion could spell out the pillar of another one.
+    /// A target by pillar is refused: with `mine.get` a minion could spell out the pillar of
+    /// another one.
     pub fn matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
         self.compile(Compiler { budget, allows_pillar: false })
     }
@@ -233,8 +266,8 @@ impl Target {
 
     /// Compiles a target that is stored and compiled again for every reader, such as `allow_tgt`.
     ///
-    /// It has to fit [`Budget::small`]. Its steps are charged to `budget` too, but not its memory: drop the matcher before compiling
-    /// the next one.
+    /// It has to fit [`Budget::small`]. Its steps are charged to `budget` too, but not its memory:
+    /// drop the matcher before compiling the next one.
     pub fn stored_matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
         let mut own = Budget::small();
         let matcher = self.matcher(&mut own);
@@ -280,12 +313,19 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// Returns whether the minion is meant. `grains` may be empty if [`Matcher::needs_grains`] is false.
-    pub fn matches(&self, id: &MinionId, grains: &Map, budget: &mut Budget) -> Result<bool, OverBudget> {
+    /// Returns whether the minion is meant. `grains` may be empty if [`Matcher::needs_grains`] is
+    /// false.
+    pub fn matches(
+        &self,
+        id: &MinionId,
+        grains: &Map,
+        budget: &mut Budget,
+    ) -> Result<bool, OverBudget> {
         Ok(self.decides(id, grains, None, budget)? == Some(true))
     }
 
-    /// Returns whether the minion is meant; `None` if that depends on its pillar and none is given, or on a masked secret in it.
+    /// Returns whether the minion is meant; `None` if that depends on its pillar and none is given,
+    /// or on a masked secret in it.
     pub fn decides(
         &self,
         id: &MinionId,
@@ -296,8 +336,8 @@ impl Matcher {
         self.root.matches(id.as_str(), grains, pillar, budget)
     }
 
-    /// Returns the ids that the target asks for by name, in a list or an `L@` that no `not` stands before, and that `is_accepted`
-    /// denies.
+    /// Returns the ids that the target asks for by name, in a list or an `L@` that no `not` stands
+    /// before, and that `is_accepted` denies.
     pub fn unmatched(
         &self,
         is_accepted: impl Fn(&MinionId) -> bool,
@@ -307,9 +347,16 @@ impl Matcher {
         let mut named = BTreeSet::new();
         while let Some(node) = nodes.pop() {
             match node {
-                Node::List(names) => named.extend(names.iter().filter_map(|name| MinionId::new(name.as_str()).ok())),
+                Node::List(names) => {
+                    named.extend(names.iter().filter_map(|name| MinionId::new(name.as_str()).ok()))
+                }
                 Node::All(inner) | Node::Any(inner) => nodes.extend(inner),
-                Node::Ids(_) | Node::Glob(_) | Node::Regex(_) | Node::Grain(_) | Node::Pillar(_) | Node::Not(_) => {}
+                Node::Ids(_)
+                | Node::Glob(_)
+                | Node::Regex(_)
+                | Node::Grain(_)
+                | Node::Pillar(_)
+                | Node::Not(_) => {}
             }
         }
 
@@ -334,7 +381,8 @@ impl Matcher {
         self.needs_grains
     }
 
-    /// The ids, sorted, if the target only names ids: the caller may look them up instead of asking every minion.
+    /// The ids, sorted, if the target only names ids: the caller may look them up instead of asking
+    /// every minion.
     pub fn listed(&self) -> Option<impl Iterator<Item = &str>> {
         match &self.root {
             Node::List(names) | Node::Ids(names) => Some(names.iter().map(String::as_str)),
@@ -353,7 +401,8 @@ impl Matcher {
 #[derive(Debug, Clone)]
 enum Node {
     Glob(Glob),
-    /// Globs without a wildcard. Unlike the ids of a list, they are not reported if no minion has them.
+    /// Globs without a wildcard. Unlike the ids of a list, they are not reported if no minion has
+    /// them.
     Ids(BTreeSet<String>),
     Regex(Regex),
     List(BTreeSet<String>),
@@ -370,7 +419,8 @@ const PARSE_STEPS: u64 = 16;
 /// Steps to visit one node.
 const NODE_STEPS: u64 = 2;
 
-/// Memory of a set of ids, in bytes: the first node of its tree, and each entry apart from its text.
+/// Memory of a set of ids, in bytes: the first node of its tree, and each entry apart from its
+/// text.
 const SET_BYTES: usize = 320;
 const SET_ENTRY_BYTES: usize = 64;
 
@@ -400,7 +450,8 @@ impl Compiler<'_> {
         for piece in text.split_inclusive(|c: char| c == ',' || c.is_whitespace()) {
             let name = piece.trim_end_matches(|c: char| c == ',' || c.is_whitespace());
             if !name.is_empty() {
-                let id = MinionId::new(name).map_err(|cause| TargetError::Listed { position: at, cause })?;
+                let id = MinionId::new(name)
+                    .map_err(|cause| TargetError::Listed { position: at, cause })?;
                 self.budget.keep(SET_ENTRY_BYTES + name.len())?;
                 names.insert(id.as_str().to_owned());
             }
@@ -446,7 +497,8 @@ impl Node {
     ) -> Result<Option<bool>, OverBudget> {
         budget.spend(NODE_STEPS)?;
 
-        // One node with the `decisive` answer settles a conjunction or disjunction, whatever is unknown of the others.
+        // One node with the `decisive` answer settles a conjunction or disjunction, whatever is
+        // unknown of the others.
         let mut join = |nodes: &[Self], decisive: bool| {
             let mut joined = Some(!decisive);
             for node in nodes {
@@ -470,7 +522,9 @@ impl Node {
                 Ok(Some(names.contains(id)))
             }
             Self::Grain(pattern) => pattern.matches(id, grains, budget).map(Some),
-            Self::Pillar(pattern) => pillar.map_or(Ok(None), |pillar| pattern.decides(pillar, budget)),
+            Self::Pillar(pattern) => {
+                pillar.map_or(Ok(None), |pillar| pattern.decides(pillar, budget))
+            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! Regular expressions in targets, compiled and matched within a [`Budget`].
 //!
-//! `regex-automata` compiles an expression to a Thompson NFA. Its engines cannot count their steps or be interrupted, so this module
-//! walks the NFA itself. It answers one question, that of Python's `re.match`: does a match begin at the start of the text?
+//! `regex-automata` compiles an expression to a Thompson NFA. Its engines cannot count their steps
+//! or be interrupted, so this module walks the NFA itself. It answers one question, that of
+//! Python's `re.match`: does a match begin at the start of the text?
 
 use super::budget::{Budget, OverBudget};
 use super::regex_cost::{self, ParseError, Subject};
@@ -29,7 +30,8 @@ impl Regex {
         subject: Subject,
         budget: &mut Budget,
     ) -> Result<Self, TargetError> {
-        let invalid = |cause: String| TargetError::Regex { expression: shown(pattern), position, cause };
+        let invalid =
+            |cause: String| TargetError::Regex { expression: shown(pattern), position, cause };
 
         let parsed = regex_cost::parse(pattern, subject, budget).map_err(|error| match error {
             ParseError::Syntax(error) => invalid(syntax_cause(error.kind())),
@@ -43,13 +45,16 @@ impl Regex {
             .translate(pattern, &parsed.ast)
             .map_err(|error| invalid(error.kind().to_string()))?;
 
-        let config = thompson::Config::new().which_captures(WhichCaptures::None).nfa_size_limit(Some(NFA_BYTES_MAX));
-        let nfa = thompson::Compiler::new().configure(config).build_from_hir(&hir).map_err(|error| {
-            match error.size_limit() {
-                Some(limit) => OverBudget::Memory(limit).into(),
-                None => invalid(error.to_string()),
-            }
-        })?;
+        let config = thompson::Config::new()
+            .which_captures(WhichCaptures::None)
+            .nfa_size_limit(Some(NFA_BYTES_MAX));
+        let nfa =
+            thompson::Compiler::new().configure(config).build_from_hir(&hir).map_err(|error| {
+                match error.size_limit() {
+                    Some(limit) => OverBudget::Memory(limit).into(),
+                    None => invalid(error.to_string()),
+                }
+            })?;
 
         // The reported size leaves out the spare capacity of the vector of states.
         budget.keep(2 * nfa.memory_usage())?;
@@ -73,14 +78,17 @@ impl Regex {
                     continue;
                 }
                 match nfa.state(id) {
-                    State::ByteRange { trans } => following.extend(trans.matches(text, at).then_some(trans.next)),
+                    State::ByteRange { trans } => {
+                        following.extend(trans.matches(text, at).then_some(trans.next))
+                    }
                     State::Sparse(sparse) => {
                         budget.spend(sparse.transitions.len() as u64 / 4)?;
                         following.extend(sparse.matches(text, at));
                     }
                     State::Dense(dense) => following.extend(dense.matches(text, at)),
                     State::Look { look, next } => {
-                        pending.extend(nfa.look_matcher().matches(*look, text, at).then_some(*next));
+                        pending
+                            .extend(nfa.look_matcher().matches(*look, text, at).then_some(*next));
                     }
                     State::Union { alternates } => {
                         budget.spend(alternates.len() as u64 / 4)?;
@@ -117,17 +125,21 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const PATTERN: &str =
-        r"(a|b|A|ä|-|\.|\\w|\\W|\\d|\\b|\\pL|\[a-c\]|\[\^a\]|\^|\$|\(|\)|\(\?i\)|\||\*|\+|\?|\{2\}|\{0,2\}){1,8}";
+    const PATTERN: &str = r"(a|b|A|ä|-|\.|\\w|\\W|\\d|\\b|\\pL|\[a-c\]|\[\^a\]|\^|\$|\(|\)|\(\?i\)|\||\*|\+|\?|\{2\}|\{0,2\}){1,8}";
 
     fn agrees_with_the_regex_crate(pattern: &str, text: &str, subject: Subject) {
         let ours = Regex::new(pattern, 1, subject, &mut Budget::full());
-        let theirs = ::regex::RegexBuilder::new(pattern).case_insensitive(subject == Subject::Value).build();
+        let theirs =
+            ::regex::RegexBuilder::new(pattern).case_insensitive(subject == Subject::Value).build();
         assert_eq!(ours.is_ok(), theirs.is_ok(), "{pattern}: {ours:?}");
 
         if let (Ok(ours), Ok(theirs)) = (ours, theirs) {
             let expected = theirs.find(text).is_some_and(|found| found.start() == 0);
-            assert_eq!(ours.matches(text, &mut Budget::full()), Ok(expected), "{pattern} on {text}");
+            assert_eq!(
+                ours.matches(text, &mut Budget::full()),
+                Ok(expected),
+                "{pattern} on {text}"
+            );
         }
     }
 

@@ -1,11 +1,14 @@
 //! Estimates from its syntax tree what a regular expression will cost, before it is compiled.
 //!
-//! The size limit of the regex crates covers only the finished automaton. Much can happen before it applies: every `\w` becomes a
-//! table of several kilobytes, ignoring case walks through every character of a class, and a counted repetition compiles its body
-//! again and again. The estimate depends only on the text of the expression, so it is the same on every replica.
+//! The size limit of the regex crates covers only the finished automaton. Much can happen before it
+//! applies: every `\w` becomes a table of several kilobytes, ignoring case walks through every
+//! character of a class, and a counted repetition compiles its body again and again. The estimate
+//! depends only on the text of the expression, so it is the same on every replica.
 
 use super::budget::{Budget, OverBudget};
-use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag, Flags, RepetitionKind, RepetitionRange};
+use regex_syntax::ast::{
+    self, Ast, ClassSet, ClassSetItem, Flag, Flags, RepetitionKind, RepetitionRange,
+};
 
 /// How deep groups, repetitions and classes may nest. The estimate and the compiler recurse.
 const NESTING_MAX: u32 = 64;
@@ -22,7 +25,8 @@ const SETUP_STEPS: u64 = 1_000;
 /// Steps to compile one node after repetitions are expanded.
 const NODE_STEPS: u64 = 16;
 
-/// The most ranges in a Unicode table such as `\w`, and the memory that they may take while classes are combined.
+/// The most ranges in a Unicode table such as `\w`, and the memory that they may take while classes
+/// are combined.
 const TABLE_RANGES: u64 = 1_000;
 const TABLE_BYTES: usize = 32 << 10;
 
@@ -43,7 +47,8 @@ pub(crate) struct Parsed {
     pub ast: Ast,
     /// Whether it has to be compiled with Unicode classes.
     pub unicode: bool,
-    /// Its nodes after repetitions are expanded. Matching takes at most this many steps for each byte of the text.
+    /// Its nodes after repetitions are expanded. Matching takes at most this many steps for each
+    /// byte of the text.
     pub nodes: u64,
 }
 
@@ -58,8 +63,13 @@ pub(crate) enum Subject {
     Argument,
 }
 
-/// Parses `pattern` and spends the steps that compiling it will take. Checks that its temporary memory fits the budget.
-pub(crate) fn parse(pattern: &str, subject: Subject, budget: &mut Budget) -> Result<Parsed, ParseError> {
+/// Parses `pattern` and spends the steps that compiling it will take. Checks that its temporary
+/// memory fits the budget.
+pub(crate) fn parse(
+    pattern: &str,
+    subject: Subject,
+    budget: &mut Budget,
+) -> Result<Parsed, ParseError> {
     let syntax_bytes = pattern.len().saturating_mul(SYNTAX_BYTES);
     budget.check_room(syntax_bytes).map_err(ParseError::Cost)?;
     budget.spend(SETUP_STEPS + pattern.len() as u64 * SYNTAX_STEPS).map_err(ParseError::Cost)?;
@@ -67,8 +77,11 @@ pub(crate) fn parse(pattern: &str, subject: Subject, budget: &mut Budget) -> Res
     let mut parser = ast::parse::ParserBuilder::new().nest_limit(NESTING_MAX).build();
     let ast = parser.parse(pattern).map_err(|error| ParseError::Syntax(Box::new(error)))?;
 
-    let mut survey =
-        Survey { unicode: subject != Subject::Id, ignores_case: subject == Subject::Value, ..Survey::default() };
+    let mut survey = Survey {
+        unicode: subject != Subject::Id,
+        ignores_case: subject == Subject::Value,
+        ..Survey::default()
+    };
     survey.visit(&ast, 1);
 
     let table_bytes = if survey.unicode { survey.tables * TABLE_BYTES } else { 0 };
@@ -123,7 +136,9 @@ impl Survey {
             }
             Ast::Repetition(repetition) => {
                 let times = match repetition.op.kind {
-                    RepetitionKind::ZeroOrOne | RepetitionKind::ZeroOrMore | RepetitionKind::OneOrMore => 1,
+                    RepetitionKind::ZeroOrOne
+                    | RepetitionKind::ZeroOrMore
+                    | RepetitionKind::OneOrMore => 1,
                     RepetitionKind::Range(
                         RepetitionRange::Exactly(times)
                         | RepetitionRange::AtLeast(times)
@@ -138,7 +153,9 @@ impl Survey {
                 }
                 self.visit(&group.ast, copies);
             }
-            Ast::Alternation(alternation) => alternation.asts.iter().for_each(|ast| self.visit(ast, copies)),
+            Ast::Alternation(alternation) => {
+                alternation.asts.iter().for_each(|ast| self.visit(ast, copies))
+            }
             Ast::Concat(concat) => concat.asts.iter().for_each(|ast| self.visit(ast, copies)),
         }
     }
@@ -147,7 +164,9 @@ impl Survey {
     fn visit_bracket(&mut self, set: &ClassSet, copies: u64) -> bool {
         let is_wide = match set {
             ClassSet::Item(item) => self.visit_member(item, copies),
-            ClassSet::BinaryOp(op) => self.visit_bracket(&op.lhs, copies) | self.visit_bracket(&op.rhs, copies),
+            ClassSet::BinaryOp(op) => {
+                self.visit_bracket(&op.lhs, copies) | self.visit_bracket(&op.rhs, copies)
+            }
         };
         self.folds += u64::from(is_wide);
         is_wide
@@ -177,7 +196,9 @@ impl Survey {
                 self.note_named_table(copies);
                 true
             }
-            ClassSetItem::Bracketed(class) => self.visit_bracket(&class.kind, copies) | class.negated,
+            ClassSetItem::Bracketed(class) => {
+                self.visit_bracket(&class.kind, copies) | class.negated
+            }
             ClassSetItem::Union(union) => {
                 let mut is_wide = false;
                 for member in &union.items {
@@ -200,7 +221,8 @@ impl Survey {
         self.ranges += TABLE_RANGES;
     }
 
-    /// Counts `\p{…}`. Some properties, such as the age of a character, are put together from dozens of tables.
+    /// Counts `\p{…}`. Some properties, such as the age of a character, are put together from
+    /// dozens of tables.
     fn note_named_table(&mut self, copies: u64) {
         self.note_table(copies);
         self.unicode = true;

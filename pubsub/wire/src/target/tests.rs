@@ -1,4 +1,5 @@
-//! Targets from end to end: what each kind matches, what each mistake is told, and that no text breaks the parser.
+//! Targets from end to end: what each kind matches, what each mistake is told, and that no text
+//! breaks the parser.
 
 use super::*;
 use proptest::prelude::*;
@@ -9,17 +10,21 @@ fn target(kind: TargetKind, expression: &str) -> Target {
 }
 
 fn grains() -> Map {
-    serde_json::from_value(json!({"os": "Debian", "roles": ["web"], "dc": {"region": "eu"}})).expect("an object")
+    serde_json::from_value(json!({"os": "Debian", "roles": ["web"], "dc": {"region": "eu"}}))
+        .expect("an object")
 }
 
 fn is_meant(matcher: &Matcher, id: &str) -> bool {
-    matcher.matches(&MinionId::new(id).expect("an id"), &grains(), &mut Budget::full()).expect("it is cheap")
+    matcher
+        .matches(&MinionId::new(id).expect("an id"), &grains(), &mut Budget::full())
+        .expect("it is cheap")
 }
 
 /// Which of four minions are meant; all have the same grains.
 fn matched(kind: TargetKind, expression: &str) -> Vec<&'static str> {
-    let matcher =
-        target(kind, expression).matcher(&mut Budget::full()).unwrap_or_else(|error| panic!("{expression}: {error}"));
+    let matcher = target(kind, expression)
+        .matcher(&mut Budget::full())
+        .unwrap_or_else(|error| panic!("{expression}: {error}"));
     let all = ["web-a", "web-b", "db-a", "db-b.example.org"];
     all.into_iter().filter(|id| is_meant(&matcher, id)).collect()
 }
@@ -99,11 +104,21 @@ fn grains_are_asked_for_only_when_they_matter() {
 #[test]
 fn the_grain_id_is_the_real_id_whatever_the_minion_reports() {
     let id = MinionId::new("web-a").expect("an id");
-    for reported in [json!({"id": "db-a"}), json!({"id": ["db-a"]}), json!({"id": {"name": "db-a"}}), json!({})] {
+    for reported in
+        [json!({"id": "db-a"}), json!({"id": ["db-a"]}), json!({"id": {"name": "db-a"}}), json!({})]
+    {
         let grains = reported.as_object().expect("a map");
-        for (expression, expect) in [("id:web-a", true), ("id:db-a", false), ("id:name:db-a", false)] {
-            let matcher = target(TargetKind::Grain, expression).matcher(&mut Budget::full()).expect(expression);
-            assert_eq!(matcher.matches(&id, grains, &mut Budget::full()), Ok(expect), "{expression} on {reported}");
+        for (expression, expect) in
+            [("id:web-a", true), ("id:db-a", false), ("id:name:db-a", false)]
+        {
+            let matcher = target(TargetKind::Grain, expression)
+                .matcher(&mut Budget::full())
+                .expect(expression);
+            assert_eq!(
+                matcher.matches(&id, grains, &mut Budget::full()),
+                Ok(expect),
+                "{expression} on {reported}"
+            );
         }
     }
 }
@@ -112,7 +127,13 @@ fn the_grain_id_is_the_real_id_whatever_the_minion_reports() {
 fn a_list_gives_its_names() {
     let matcher = target(TargetKind::List, "b,a,b").matcher(&mut Budget::full()).expect("a list");
     assert_eq!(matcher.listed().map(Iterator::collect::<Vec<_>>), Some(vec!["a", "b"]));
-    assert!(target(TargetKind::Glob, "a*").matcher(&mut Budget::full()).expect("a glob").listed().is_none());
+    assert!(
+        target(TargetKind::Glob, "a*")
+            .matcher(&mut Budget::full())
+            .expect("a glob")
+            .listed()
+            .is_none()
+    );
 }
 
 #[test]
@@ -156,25 +177,39 @@ fn mistakes_are_named_with_their_place_and_remedy() {
 #[test]
 fn bounds_are_kept_to_the_byte() {
     let nested = |depth: usize| format!("{}web*{}", "( ".repeat(depth), " )".repeat(depth));
-    assert!(target(TargetKind::Compound, &nested(TARGET_DEPTH_MAX)).matcher(&mut Budget::full()).is_ok());
+    assert!(
+        target(TargetKind::Compound, &nested(TARGET_DEPTH_MAX))
+            .matcher(&mut Budget::full())
+            .is_ok()
+    );
     let deep = refused(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
     assert!(deep.contains("position 65 is nested deeper than") && deep.contains("32"), "{deep}");
 
-    let names = |count: usize| (0..count).map(|n| format!("minion{n:05}")).collect::<Vec<_>>().join(",");
+    let names =
+        |count: usize| (0..count).map(|n| format!("minion{n:05}")).collect::<Vec<_>>().join(",");
     assert!(target(TargetKind::List, &names(5_000)).matcher(&mut Budget::full()).is_ok());
     let long = refused(TargetKind::List, &names(6_000));
     assert!(long.contains("the target has ") && long.contains("65536"), "{long}");
 
-    assert!(target(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX)).matcher(&mut Budget::full()).is_ok());
+    assert!(
+        target(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX))
+            .matcher(&mut Budget::full())
+            .is_ok()
+    );
     assert!(refused(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX + 1)).contains("-L"));
-    assert!(target(TargetKind::Compound, &format!("{}a", "not ".repeat(10_000))).matcher(&mut Budget::full()).is_ok());
+    assert!(
+        target(TargetKind::Compound, &format!("{}a", "not ".repeat(10_000)))
+            .matcher(&mut Budget::full())
+            .is_ok()
+    );
 }
 
 #[test]
 fn the_names_on_the_wire_stay() {
     let written = serde_json::to_value(target(TargetKind::Compound, "a or b")).expect("serialises");
     assert_eq!(written, json!({"kind": "compound", "expression": "a or b"}));
-    let read: Target = serde_json::from_value(json!({"expression": "*"})).expect("the kind has a default");
+    let read: Target =
+        serde_json::from_value(json!({"expression": "*"})).expect("the kind has a default");
     assert_eq!(read, Target::glob("*"));
 }
 
@@ -200,8 +235,10 @@ fn expressions() -> impl Strategy<Value = (String, bool)> {
     leaf.prop_recursive(5, 24, 3, |inner| {
         prop_oneof![
             inner.clone().prop_map(|(text, value)| (format!("not ( {text} )"), !value)),
-            (inner.clone(), inner.clone()).prop_map(|(a, b)| (format!("({} and {})", a.0, b.0), a.1 && b.1)),
-            (inner.clone(), inner).prop_map(|(a, b)| (format!("( {} or {} )", a.0, b.0), a.1 || b.1)),
+            (inner.clone(), inner.clone())
+                .prop_map(|(a, b)| (format!("({} and {})", a.0, b.0), a.1 && b.1)),
+            (inner.clone(), inner)
+                .prop_map(|(a, b)| (format!("( {} or {} )", a.0, b.0), a.1 || b.1)),
         ]
     })
 }

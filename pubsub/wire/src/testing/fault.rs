@@ -8,20 +8,23 @@
 //!   SALTERN_FAULT_SOCKET=/path    a unix socket that takes lines: `arm SPEC`, `clear`, `list`
 //! ```
 //!
-//! Supervisors have no socket of their own: each takes what is due from its minion's when it starts. A fault of theirs counts
-//! supervisors, so `job.run.before=abort@3` happens in the third one from now on.
+//! Supervisors have no socket of their own: each takes what is due from its minion's when it
+//! starts. A fault of theirs counts supervisors, so `job.run.before=abort@3` happens in the third
+//! one from now on.
 //!
-//! **Invariants.** Without the feature `faults` the macro is nothing at all, and there is no code, no name and no socket.
-//! With it the program does not compile without debug assertions: no release can contain a fault point. Every name stands in
-//! [`POINTS`], which the compiler checks. An action fires once, at the hit that it names, or from that hit on (`@3+`).
+//! **Invariants.** Without the feature `faults` the macro is nothing at all, and there is no code,
+//! no name and no socket. With it the program does not compile without debug assertions: no release
+//! can contain a fault point. Every name stands in [`POINTS`], which the compiler checks. An action
+//! fires once, at the hit that it names, or from that hit on (`@3+`).
 //!
-//! **It refuses** an unknown name or action, and `error` at a point whose code has nothing to do with one: a fault that was
-//! asked for and does not happen would make a test worth nothing.
+//! **It refuses** an unknown name or action, and `error` at a point whose code has nothing to do
+//! with one: a fault that was asked for and does not happen would make a test worth nothing.
 
 #[cfg(all(feature = "faults", not(debug_assertions)))]
 compile_error!(
-    "fault points are for tests and never part of a release: build it without the feature `faults` \
-     (`cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`)"
+    "fault points are for tests and never part of a release: \
+     build it without the feature `faults` (`cargo build --release -p saltern-cluster -p \
+     saltern-minion -p saltern-cli`)"
 );
 
 /// A named place.
@@ -126,7 +129,8 @@ macro_rules! fault_point {
     }};
     ($name:literal, $cause:ident => $otherwise:expr) => {{
         const PLACE: usize = $crate::testing::fault::place_of($name).expect("a name in POINTS");
-        const _: () = assert!($crate::testing::fault::POINTS[PLACE].fallible, "a point that takes an error");
+        const _: () =
+            assert!($crate::testing::fault::POINTS[PLACE].fallible, "a point that takes an error");
         if let Err($cause) = $crate::testing::fault::pass(PLACE) {
             $otherwise
         }
@@ -141,7 +145,8 @@ macro_rules! fault_point {
     ($name:literal, $cause:ident => $otherwise:expr) => {};
 }
 
-/// Takes what the environment asks for. For the beginning of `main`; without the feature it does nothing.
+/// Takes what the environment asks for. For the beginning of `main`; without the feature it does
+/// nothing.
 #[cfg(not(feature = "faults"))]
 pub fn start() {}
 
@@ -154,8 +159,8 @@ mod armed {
     use parking_lot::{Mutex, MutexGuard};
     use std::io::{BufRead, BufReader, Write};
     use std::os::unix::net::{UnixListener, UnixStream};
-    use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     use std::sync::OnceLock;
+    use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     use std::time::Duration;
 
     /// What happens at a point.
@@ -187,7 +192,8 @@ mod armed {
     /// Why a fault cannot be armed.
     #[derive(Debug, thiserror::Error)]
     #[error(
-        "{spec:?} is no fault: {cause}; write NAME=panic|abort|error|sleep:MS, then @HIT or @HIT+ if not at the first"
+        "{spec:?} is no fault: {cause}; write NAME=panic|abort|error|sleep:MS, \
+         then @HIT or @HIT+ if not at the first"
     )]
     pub struct FaultSpecError {
         spec: String,
@@ -211,8 +217,10 @@ mod armed {
     /// Reads one fault.
     pub fn parse(spec: &str) -> Result<Fault, FaultSpecError> {
         let refuse = |cause: String| FaultSpecError { spec: spec.into(), cause };
-        let (name, rest) = spec.trim().split_once('=').ok_or_else(|| refuse("there is no `=`".into()))?;
-        let place = place_of(name).ok_or_else(|| refuse(format!("there is no fault point {name:?}")))?;
+        let (name, rest) =
+            spec.trim().split_once('=').ok_or_else(|| refuse("there is no `=`".into()))?;
+        let place =
+            place_of(name).ok_or_else(|| refuse(format!("there is no fault point {name:?}")))?;
         let (action, when) = rest.split_once('@').unwrap_or((rest, "1"));
         let action = match action.split_once(':').unwrap_or((action, "")) {
             ("panic", "") => Action::Panic,
@@ -220,14 +228,19 @@ mod armed {
             ("error", "") if POINTS[place].fallible => Action::Error,
             ("error", "") => return Err(refuse(format!("{name} takes no error"))),
             ("sleep", ms) => {
-                let ms = ms.parse().map_err(|_| refuse(format!("{ms:?} is no number of milliseconds")))?;
+                let ms = ms
+                    .parse()
+                    .map_err(|_| refuse(format!("{ms:?} is no number of milliseconds")))?;
                 Action::Sleep(Duration::from_millis(ms))
             }
             _ => return Err(refuse(format!("there is no action {action:?}"))),
         };
-        let (number, onwards) = when.strip_suffix('+').map_or((when, false), |number| (number, true));
+        let (number, onwards) =
+            when.strip_suffix('+').map_or((when, false), |number| (number, true));
         let hit = number.parse().ok().filter(|hit| *hit > 0);
-        let hit = hit.ok_or_else(|| refuse(format!("{number:?} is no number of a hit, they count from 1")))?;
+        let hit = hit.ok_or_else(|| {
+            refuse(format!("{number:?} is no number of a hit, they count from 1"))
+        })?;
         Ok(Fault { place, action, hit, onwards })
     }
 
@@ -289,11 +302,16 @@ mod armed {
         Some(action)
     }
 
-    /// Takes what the environment asks for, once. An invalid spec ends the process: the test relies on it.
+    /// Takes what the environment asks for, once. An invalid spec ends the process: the test relies
+    /// on it.
     pub fn start() {
         static STARTED: OnceLock<()> = OnceLock::new();
         STARTED.get_or_init(|| {
-            for spec in std::env::var("SALTERN_FAULTS").unwrap_or_default().split(';').filter(|spec| !spec.is_empty()) {
+            for spec in std::env::var("SALTERN_FAULTS")
+                .unwrap_or_default()
+                .split(';')
+                .filter(|spec| !spec.is_empty())
+            {
                 match parse(spec) {
                     Ok(fault) => arm(fault),
                     Err(error) => {
@@ -308,8 +326,8 @@ mod armed {
         });
     }
 
-    /// Serves the control socket; a supervisor, which inherits its minion's environment, asks there what is due. It must
-    /// not serve the socket even if its minion is dead: the next minion will.
+    /// Serves the control socket; a supervisor, which inherits its minion's environment, asks there
+    /// what is due. It must not serve the socket even if its minion is dead: the next minion will.
     fn listen(path: &std::path::Path) {
         if std::env::args_os().nth(1).is_some_and(|argument| argument == "supervise") {
             take(path).into_iter().for_each(arm);
@@ -318,7 +336,9 @@ mod armed {
         // A process that was killed leaves its socket behind.
         let _ = std::fs::remove_file(path);
         match UnixListener::bind(path) {
-            Ok(listener) => drop(std::thread::spawn(move || listener.incoming().flatten().for_each(serve))),
+            Ok(listener) => {
+                drop(std::thread::spawn(move || listener.incoming().flatten().for_each(serve)))
+            }
             Err(error) => {
                 eprintln!("SALTERN_FAULT_SOCKET: {}: {error}", path.display());
                 std::process::abort();
@@ -330,7 +350,8 @@ mod armed {
     fn take(path: &std::path::Path) -> Vec<Fault> {
         let Ok(mut minion) = UnixStream::connect(path) else { return Vec::new() };
         let mut line = String::new();
-        if writeln!(minion, "take").is_err() || BufReader::new(minion).read_line(&mut line).is_err() {
+        if writeln!(minion, "take").is_err() || BufReader::new(minion).read_line(&mut line).is_err()
+        {
             return Vec::new();
         }
         line.trim().split(';').filter_map(|spec| parse(spec).ok()).collect()
@@ -377,7 +398,8 @@ mod armed {
             }
             ("take", "") => hand_out(),
             ("list", "") => {
-                let rows = POINTS.iter().zip(hits()).map(|(point, hits)| format!("{}={hits}", point.name));
+                let rows =
+                    POINTS.iter().zip(hits()).map(|(point, hits)| format!("{}={hits}", point.name));
                 rows.collect::<Vec<_>>().join(" ")
             }
             _ => format!("{line:?} is none of `arm SPEC`, `clear`, `list`"),
@@ -392,7 +414,10 @@ mod armed {
         fn a_wish_is_read_and_a_wrong_one_is_named() {
             let fault = parse("log.sync.before=sleep:20@3+").expect("a fault");
             assert_eq!(POINTS[fault.place].name, "log.sync.before");
-            assert_eq!((fault.action, fault.hit, fault.onwards), (Action::Sleep(Duration::from_millis(20)), 3, true));
+            assert_eq!(
+                (fault.action, fault.hit, fault.onwards),
+                (Action::Sleep(Duration::from_millis(20)), 3, true)
+            );
             for (wrong, says) in [
                 ("log.sync.before", "there is no `=`"),
                 ("log.sync=abort", "there is no fault point \"log.sync\""),

@@ -1,4 +1,5 @@
-//! What all fuzz targets share: one way to make inputs, one way to run, one line that says what was run. For tests only.
+//! What all fuzz targets share: one way to make inputs, one way to run, one line that says what was
+//! run. For tests only.
 //!
 //! ```text
 //!   #[test]
@@ -8,21 +9,26 @@
 //!   }
 //! ```
 //!
-//! An input is what a random script makes of the corpus, the files in `CRATE/tests/corpus/<parser>/`: mostly one of them
-//! with some bits flipped, bytes cut, inserted, doubled, lengths overwritten, or another one spliced in; sometimes rubbish.
-//! The script comes from bolero, so `cargo bolero test fuzz_thing` guides it by coverage where a nightly toolchain is.
+//! An input is what a random script makes of the corpus, the files in
+//! `CRATE/tests/corpus/<parser>/`: mostly one of them with some bits flipped, bytes cut, inserted,
+//! doubled, lengths overwritten, or another one spliced in; sometimes rubbish. The script comes
+//! from bolero, so `cargo bolero test fuzz_thing` guides it by coverage where a nightly toolchain
+//! is.
 //!
-//! - By default a target runs for less than a second. `SALTERN_FUZZ_EXECUTIONS=1000000` runs that many inputs and prints
-//!   `fuzz thing: 1000000 executions, 52310 accepted`.
-//! - `SALTERN_FUZZ_KEEP=1` writes what [`keep!`](crate::keep) is given to the corpus, which is then committed.
-//! - Every file of a corpus is run as it is first, and has to be accepted; one whose name begins with `refused` is an input
-//!   that once did harm, and only has to do none.
-//! - Every input has to keep the [`Limits`] of its target: peak memory and steps, as functions of its length. The most expensive
-//!   input so far is mutated further, so a run climbs towards the worst case. A crate with fuzz targets has `allocation-counter`
-//!   among its dev-dependencies; as it sets the global allocator, this crate cannot bring it along.
+//! - By default a target runs for less than a second. `SALTERN_FUZZ_EXECUTIONS=1000000` runs that
+//!   many inputs and prints `fuzz thing: 1000000 executions, 52310 accepted`.
+//! - `SALTERN_FUZZ_KEEP=1` writes what [`keep!`](crate::keep) is given to the corpus, which is then
+//!   committed.
+//! - Every file of a corpus is run as it is first, and has to be accepted; one whose name begins
+//!   with `refused` is an input that once did harm, and only has to do none.
+//! - Every input has to keep the [`Limits`] of its target: peak memory and steps, as functions of
+//!   its length. The most expensive input so far is mutated further, so a run climbs towards the
+//!   worst case. A crate with fuzz targets has `allocation-counter` among its dev-dependencies; as
+//!   it sets the global allocator, this crate cannot bring it along.
 //!
-//! **Invariants.** A target that panics fails, and its shrunk input is printed in hexadecimal. What a target does for one
-//! input depends on nothing else, so that the same seed (`BOLERO_RANDOM_SEED`, printed) gives the same end.
+//! **Invariants.** A target that panics fails, and its shrunk input is printed in hexadecimal. What
+//! a target does for one input depends on nothing else, so that the same seed
+//! (`BOLERO_RANDOM_SEED`, printed) gives the same end.
 
 pub use bolero;
 
@@ -82,12 +88,15 @@ pub struct Limits {
 impl Limits {
     /// The limits of a plain decoder, which counts no steps.
     ///
-    /// serde reserves up to 1 MiB for each sequence that claims to be long. One byte of input may become a value of 72 bytes, in a
-    /// vector that doubles, and targets hold a decoded input twice to compare it.
-    pub const DECODER: Self = Self { bytes: 4 << 20, bytes_per_byte: 512, steps: 0, steps_per_byte: 0 };
+    /// serde reserves up to 1 MiB for each sequence that claims to be long. One byte of input may
+    /// become a value of 72 bytes, in a vector that doubles, and targets hold a decoded input twice
+    /// to compare it.
+    pub const DECODER: Self =
+        Self { bytes: 4 << 20, bytes_per_byte: 512, steps: 0, steps_per_byte: 0 };
 
-    /// The limits of a parser that compiles a target. A counted repetition is expensive at any length, so they are those of its
-    /// budget, with room for the compiler of one regular expression.
+    /// The limits of a parser that compiles a target. A counted repetition is expensive at any
+    /// length, so they are those of its budget, with room for the compiler of one regular
+    /// expression.
     pub const TARGET: Self = Self {
         bytes: TARGET_MEMORY_BYTES_MAX as u64 + (4 << 20),
         bytes_per_byte: 0,
@@ -114,8 +123,9 @@ impl From<bool> for Verdict {
 /// Runs a closure and returns the peak of the memory that it allocated, in bytes.
 pub type Measure = fn(&mut dyn FnMut()) -> u64;
 
-/// Runs a fuzz target: `fuzz!("parser", |bytes: &[u8]| -> bool)`, or `fuzz!("parser", limits, target)` for one that is no plain
-/// decoder. See [the module](crate::testing::fuzz).
+/// Runs a fuzz target: `fuzz!("parser", |bytes: &[u8]| -> bool)`, or
+/// `fuzz!("parser", limits, target)` for one that is no plain decoder. See [the
+/// module](crate::testing::fuzz).
 #[macro_export]
 macro_rules! fuzz {
     ($parser:literal, $target:expr) => {
@@ -123,7 +133,8 @@ macro_rules! fuzz {
     };
     ($parser:literal, $limits:expr, $target:expr) => {{
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser);
-        let measure: $crate::testing::fuzz::Measure = |work| ::allocation_counter::measure(work).bytes_max;
+        let measure: $crate::testing::fuzz::Measure =
+            |work| ::allocation_counter::measure(work).bytes_max;
         let mut run = $crate::testing::fuzz::Run::new($parser, dir, $limits, measure, $target);
         let (executions, time) = $crate::testing::fuzz::effort();
         $crate::testing::fuzz::bolero::check!()
@@ -135,11 +146,16 @@ macro_rules! fuzz {
     }};
 }
 
-/// Offers a valid input to the corpus: `keep!("parser", "name", bytes)`. See [the module](crate::testing::fuzz).
+/// Offers a valid input to the corpus: `keep!("parser", "name", bytes)`. See [the
+/// module](crate::testing::fuzz).
 #[macro_export]
 macro_rules! keep {
     ($parser:literal, $name:expr, $bytes:expr) => {
-        $crate::testing::fuzz::keep_in(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser), $name, &$bytes)
+        $crate::testing::fuzz::keep_in(
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser),
+            $name,
+            &$bytes,
+        )
     };
 }
 
@@ -149,7 +165,11 @@ pub fn effort() -> (usize, Duration) {
     match std::env::var("SALTERN_FUZZ_EXECUTIONS") {
         Ok(wish) => {
             let executions = wish.parse();
-            (executions.unwrap_or_else(|_| panic!("SALTERN_FUZZ_EXECUTIONS={wish} is no number")), Duration::MAX)
+            (
+                executions
+                    .unwrap_or_else(|_| panic!("SALTERN_FUZZ_EXECUTIONS={wish} is no number")),
+                Duration::MAX,
+            )
         }
         Err(_) => (EXECUTIONS_SHORT, TIME_SHORT),
     }
@@ -158,7 +178,8 @@ pub fn effort() -> (usize, Duration) {
 /// Writes `bytes` to the corpus in `dir` if it was asked for.
 pub fn keep_in(dir: &str, name: &str, bytes: &[u8]) {
     if std::env::var_os("SALTERN_FUZZ_KEEP").is_some() {
-        let write = std::fs::create_dir_all(dir).and_then(|()| std::fs::write(Path::new(dir).join(name), bytes));
+        let write = std::fs::create_dir_all(dir)
+            .and_then(|()| std::fs::write(Path::new(dir).join(name), bytes));
         write.unwrap_or_else(|error| panic!("{dir}/{name}: {error}"));
     }
 }
@@ -190,7 +211,13 @@ struct Costliest {
 
 impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
     /// Reads the corpus in `dir` and runs each file as it is.
-    pub fn new(parser: &'static str, dir: &str, limits: Limits, measure: Measure, target: F) -> Self {
+    pub fn new(
+        parser: &'static str,
+        dir: &str,
+        limits: Limits,
+        measure: Measure,
+        target: F,
+    ) -> Self {
         let mut run = Self {
             parser,
             corpus: Vec::new(),
@@ -207,13 +234,22 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         let mut files: Vec<_> = files.flatten().map(|file| file.path()).collect();
         files.sort();
         for file in files {
-            let bytes = std::fs::read(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+            let bytes =
+                std::fs::read(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
             let accepted = run.try_one(&bytes);
-            let refused = file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("refused"));
-            assert!(accepted || refused, "{} is refused: a corpus holds valid inputs", file.display());
+            let refused =
+                file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("refused"));
+            assert!(
+                accepted || refused,
+                "{} is refused: a corpus holds valid inputs",
+                file.display()
+            );
             run.corpus.push(bytes);
         }
-        assert!(!run.corpus.is_empty(), "{dir} holds no input; SALTERN_FUZZ_KEEP=1 makes the target write some");
+        assert!(
+            !run.corpus.is_empty(),
+            "{dir} holds no input; SALTERN_FUZZ_KEEP=1 makes the target write some"
+        );
         run
     }
 
@@ -233,9 +269,15 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
 
     /// Says what was run.
     pub fn report(self) {
-        println!("fuzz {}: {} executions, {} accepted", self.parser, self.executions, self.accepted);
+        println!(
+            "fuzz {}: {} executions, {} accepted",
+            self.parser, self.executions, self.accepted
+        );
         if let Some(Costliest { input, bytes, steps, .. }) = &self.costliest {
-            println!("  the most expensive input has {} bytes: {bytes} bytes of memory, {steps} steps", input.len());
+            println!(
+                "  the most expensive input has {} bytes: {bytes} bytes of memory, {steps} steps",
+                input.len()
+            );
         }
     }
 
@@ -245,7 +287,9 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         // The panic is caught inside the measurement, which does not survive unwinding.
         let target = &mut self.target;
         let mut outcome = Ok(Verdict::from(false));
-        let bytes = (self.measure)(&mut || outcome = catch_unwind(AssertUnwindSafe(|| target(input).into())));
+        let bytes = (self.measure)(&mut || {
+            outcome = catch_unwind(AssertUnwindSafe(|| target(input).into()))
+        });
         let Verdict { accepted, steps } = outcome.unwrap_or_else(|panic| {
             self.failed = Some(input.to_vec());
             resume_unwind(panic)
@@ -256,7 +300,8 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         accepted
     }
 
-    /// Panics if `input` exceeded the limits, and remembers it if it is the most expensive one so far.
+    /// Panics if `input` exceeded the limits, and remembers it if it is the most expensive one so
+    /// far.
     fn check_cost(&mut self, input: &[u8], bytes: u64, steps: u64) {
         let len = input.len() as u64;
         let bytes_max = self.limits.bytes + self.limits.bytes_per_byte * len;
@@ -264,7 +309,8 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         if bytes > bytes_max || steps > steps_max {
             self.failed = Some(input.to_vec());
             panic!(
-                "{len} bytes took {bytes} bytes of memory (limit {bytes_max}) and {steps} steps (limit {steps_max})"
+                "{len} bytes took {bytes} bytes of memory (limit {bytes_max}) and {steps} steps \
+                 (limit {steps_max})"
             );
         }
 
@@ -282,7 +328,12 @@ impl<F> std::panic::RefUnwindSafe for Run<F> {}
 impl<F> Drop for Run<F> {
     fn drop(&mut self) {
         if let Some(input) = &self.failed {
-            eprintln!("fuzz {}: fails on {} bytes, {}", self.parser, input.len(), hex::encode(input));
+            eprintln!(
+                "fuzz {}: fails on {} bytes, {}",
+                self.parser,
+                input.len(),
+                hex::encode(input)
+            );
         }
     }
 }
@@ -339,7 +390,8 @@ fn change(input: &mut Vec<u8>, corpus: &[Vec<u8>], script: &mut Script<'_>) {
             }
         }
         2 => {
-            let value = [0, 1, 0x7f, 0x80, 0xff, b' ', script.byte(), script.byte()][script.below(8)];
+            let value =
+                [0, 1, 0x7f, 0x80, 0xff, b' ', script.byte(), script.byte()][script.below(8)];
             if let Some(byte) = input.get_mut(at) {
                 *byte = value;
             }
@@ -369,7 +421,9 @@ fn change(input: &mut Vec<u8>, corpus: &[Vec<u8>], script: &mut Script<'_>) {
             input.splice(at..at + len, other[from..to].iter().copied());
         }
         _ => {
-            let value = LENGTHS[script.below(LENGTHS.len())].wrapping_add(u64::from(script.byte() % 3)).wrapping_sub(1);
+            let value = LENGTHS[script.below(LENGTHS.len())]
+                .wrapping_add(u64::from(script.byte() % 3))
+                .wrapping_sub(1);
             let width = [1, 2, 4, 8][usize::from(script.byte() % 4)];
             let big_endian = script.byte().is_multiple_of(2);
             let bytes = if big_endian { value.to_be_bytes() } else { value.to_le_bytes() };
@@ -450,7 +504,9 @@ mod tests {
         assert!(harm.is_err());
         assert_eq!(run.failed.as_deref(), Some(b"G\x01".as_slice()));
         run.failed = None;
-        let refused = catch_unwind(|| Run::new("test", dir, Limits::DECODER, MEASURE, |_: &[u8]| false).report());
+        let refused = catch_unwind(|| {
+            Run::new("test", dir, Limits::DECODER, MEASURE, |_: &[u8]| false).report()
+        });
         assert!(refused.is_err(), "a corpus holds valid inputs");
         std::fs::remove_dir_all(dir).expect("it was there");
     }

@@ -1,8 +1,9 @@
-//! A cache of verified signatures, for a swarm, in which thousands of minions check the same ones. Off by default; a standalone minion
-//! or master never turns it on.
+//! A cache of verified signatures, for a swarm, in which thousands of minions check the same ones.
+//! Off by default; a standalone minion or master never turns it on.
 //!
-//! **Invariants.** Whether a signature is genuine depends on key and bytes only, so remembering it changes nothing but time.
-//! Only what was found genuine is remembered, under a digest of all that the check depends on; the oldest goes first.
+//! **Invariants.** Whether a signature is genuine depends on key and bytes only, so remembering it
+//! changes nothing but time. Only what was found genuine is remembered, under a digest of all that
+//! the check depends on; the oldest goes first.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
@@ -32,9 +33,12 @@ impl Memo {
     }
 }
 
-/// Remembers the newest `count_max` genuine signatures from now on, for the life of the process. A second call changes nothing.
+/// Remembers the newest `count_max` genuine signatures from now on, for the life of the process. A
+/// second call changes nothing.
 pub fn turn_on(count_max: usize) {
-    MEMO.get_or_init(|| Mutex::new(Memo { known: BTreeSet::new(), order: VecDeque::new(), count_max }));
+    MEMO.get_or_init(|| {
+        Mutex::new(Memo { known: BTreeSet::new(), order: VecDeque::new(), count_max })
+    });
 }
 
 /// What a check depends on, as a digest; `None` while nothing is remembered.
@@ -79,11 +83,23 @@ mod tests {
         let signature = one.sign("a", b"message");
         for _ in 0..2 {
             assert!(one.public_key().verify("a", b"message", &signature).is_ok());
-            assert!(one.public_key().verify("b", b"message", &signature).is_err(), "another sort of statement");
-            assert!(one.public_key().verify("a", b"massage", &signature).is_err(), "another message");
-            assert!(other.public_key().verify("a", b"message", &signature).is_err(), "another signer");
+            assert!(
+                one.public_key().verify("b", b"message", &signature).is_err(),
+                "another sort of statement"
+            );
+            assert!(
+                one.public_key().verify("a", b"massage", &signature).is_err(),
+                "another message"
+            );
+            assert!(
+                other.public_key().verify("a", b"message", &signature).is_err(),
+                "another signer"
+            );
             let theirs = other.sign("a", b"message");
-            assert!(one.public_key().verify("a", b"message", &theirs).is_err(), "another signature");
+            assert!(
+                one.public_key().verify("a", b"message", &theirs).is_err(),
+                "another signature"
+            );
         }
     }
 }

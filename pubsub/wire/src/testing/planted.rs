@@ -7,16 +7,19 @@
 //!   planted::choose(Some(bug))             this thread has it, for as long as what is returned lives: the simulation
 //! ```
 //!
-//! **Invariants.** Without the feature `planted` [`is`] is constant and false: there is no code, no name and no variable. With it
-//! the program does not compile without debug assertions: no release can contain one. At most one is chosen at a time. What a
-//! thread chose goes before what the process has, and touches no other thread.
+//! **Invariants.** Without the feature `planted` [`is`] is constant and false: there is no code, no
+//! name and no variable. With it the program does not compile without debug assertions: no release
+//! can contain one. At most one is chosen at a time. What a thread chose goes before what the
+//! process has, and touches no other thread.
 //!
-//! **It refuses** a name that is not in the list: the process ends, because the test relies on the bug being there.
+//! **It refuses** a name that is not in the list: the process ends, because the test relies on the
+//! bug being there.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!(
-    "planted bugs are for tests and never part of a release: build it without the feature `planted` \
-     (`cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`)"
+    "planted bugs are for tests and never part of a release: \
+     build it without the feature `planted` (`cargo build --release -p saltern-cluster -p \
+     saltern-minion -p saltern-cli`)"
 );
 
 /// What may be broken on purpose.
@@ -28,13 +31,15 @@ pub enum Planted {
     VoteNotPersisted,
     /// One append in sixteen is acknowledged and never written to the log on disk.
     FollowerAcksDroppedAppend,
-    /// A master lets minions attach without asking a majority how far the truth has come, or ever having heard one.
+    /// A master lets minions attach without asking a majority how far the truth has come, or ever
+    /// having heard one.
     AuthenticateFromStaleFollower,
     /// A minion's journal is written and not synced.
     JournalNotFsynced,
     /// Files are put in place by a rename, and the directory that names them is not synced.
     RenameWithoutDirsync,
-    /// The engine opens the log as it does by default, dropping everything behind a flipped bit, and the mark is not checked.
+    /// The engine opens the log as it does by default, dropping everything behind a flipped bit,
+    /// and the mark is not checked.
     DefaultWalRecovery,
     /// A minion is told that its return is committed as soon as the return waits in the inbox.
     ReturnAckedBeforeCommit,
@@ -68,7 +73,8 @@ pub const fn is(_bug: Planted) -> bool {
 #[cfg(feature = "planted")]
 pub use chosen::{ALL, Chosen, UnknownBug, by_name, choose, is, name, start};
 
-/// Takes what the environment asks for. For the beginning of `main`; without the feature it does nothing.
+/// Takes what the environment asks for. For the beginning of `main`; without the feature it does
+/// nothing.
 #[cfg(not(feature = "planted"))]
 pub fn start() {}
 
@@ -139,7 +145,8 @@ mod chosen {
         }
     }
 
-    /// Has this thread run with `bug`, or with none whatever the process has, until what is returned is dropped.
+    /// Has this thread run with `bug`, or with none whatever the process has, until what is
+    /// returned is dropped.
     #[must_use]
     pub fn choose(bug: Option<Planted>) -> Chosen {
         Chosen { before: HERE.replace(Some(bug)), _of_this_thread: std::marker::PhantomData }
@@ -162,7 +169,8 @@ mod chosen {
             let asked = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
             match by_name(&asked) {
                 Ok(bug) => {
-                    // The test that planted it looks for this line: a bug that is not there proves nothing.
+                    // The test that planted it looks for this line: a bug that is not there proves
+                    // nothing.
                     eprintln!("planted on purpose: {asked}");
                     Some(bug)
                 }
@@ -200,7 +208,10 @@ mod chosen {
                 assert_eq!((by_name(known), name(bug)), (Ok(bug), known));
             }
             let error = by_name("no-such-bug").expect_err("none").to_string();
-            assert!(error.contains("no-such-bug") && error.contains("mine-by-wall-clock"), "{error}");
+            assert!(
+                error.contains("no-such-bug") && error.contains("mine-by-wall-clock"),
+                "{error}"
+            );
         }
     }
 }

@@ -7,7 +7,8 @@
 //!   {"error":"…"}     what was wrong with a line of orders
 //! ```
 //!
-//! Times are microseconds of the machine's wall clock, so that they can be held against those of others on the same machine.
+//! Times are microseconds of the machine's wall clock, so that they can be held against those of
+//! others on the same machine.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -159,7 +160,8 @@ pub struct Mark {
     pub first_us: u64,
     /// When it ran last.
     pub last_us: u64,
-    /// How many ran it at one time at most; of several workers an upper bound. Of journalled jobs only.
+    /// How many ran it at one time at most; of several workers an upper bound. Of journalled jobs
+    /// only.
     #[serde(default)]
     pub most: u64,
 }
@@ -174,7 +176,8 @@ impl Mark {
         if other.count == 0 {
             return;
         }
-        self.first_us = if self.count == 0 { other.first_us } else { self.first_us.min(other.first_us) };
+        self.first_us =
+            if self.count == 0 { other.first_us } else { self.first_us.min(other.first_us) };
         self.last_us = self.last_us.max(other.last_us);
         self.count += other.count;
         self.most += other.most;
@@ -196,7 +199,10 @@ mod tests {
         for part in [done(0, &[]), done(2, &[7, 5]), done(1, &[9])] {
             sum.add(part);
         }
-        assert_eq!((sum.minions, sum.mark), (3, Some(Mark { count: 3, first_us: 5, last_us: 9, most: 0 })));
+        assert_eq!(
+            (sum.minions, sum.mark),
+            (3, Some(Mark { count: 3, first_us: 5, last_us: 9, most: 0 }))
+        );
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! What values of operators and minions may be, and how they are shown.
 //!
-//! Arguments, returns, grains and mine values pass through many readers, each of which wraps them in something of its own. They are
-//! bounded where they come in, so that whatever was taken can be read by all of them.
+//! Arguments, returns, grains and mine values pass through many readers, each of which wraps them
+//! in something of its own. They are bounded where they come in, so that whatever was taken can be
+//! read by all of them.
 
 mod python;
 mod read;
@@ -36,8 +37,9 @@ fn fits(value: &Value, left: usize) -> bool {
     }
 }
 
-/// Whether a letter cannot be seen, or makes others appear elsewhere: controls, marks of direction (Unicode annex 9), joiners and
-/// spaces without width, and what is no letter. Code that displays untrusted text replaces them.
+/// Whether a letter cannot be seen, or makes others appear elsewhere: controls, marks of direction
+/// (Unicode annex 9), joiners and spaces without width, and what is no letter. Code that displays
+/// untrusted text replaces them.
 pub fn is_hidden(letter: char) -> bool {
     letter.is_control()
         || matches!(
@@ -53,10 +55,18 @@ mod tests {
 
     #[test]
     fn what_is_taken_nests_as_deep_as_the_limit_and_no_deeper() {
-        let deep = |depth: usize| (0..depth).fold(Value::from(1), |inner, _| Value::Array(vec![inner]));
+        let deep =
+            |depth: usize| (0..depth).fold(Value::from(1), |inner, _| Value::Array(vec![inner]));
         assert_eq!(check_depth([&deep(VALUE_DEPTH_MAX), &Value::Null]), Ok(()));
-        assert_eq!(check_depth([&Value::Null, &deep(VALUE_DEPTH_MAX + 1)]), Err(TooDeep(VALUE_DEPTH_MAX)));
-        assert_eq!(check_return_depth(&deep(RETURN_DEPTH_MAX)), Ok(()), "what was taken comes back wrapped");
+        assert_eq!(
+            check_depth([&Value::Null, &deep(VALUE_DEPTH_MAX + 1)]),
+            Err(TooDeep(VALUE_DEPTH_MAX))
+        );
+        assert_eq!(
+            check_return_depth(&deep(RETURN_DEPTH_MAX)),
+            Ok(()),
+            "what was taken comes back wrapped"
+        );
         assert_eq!(check_return_depth(&deep(RETURN_DEPTH_MAX + 1)), Err(TooDeep(RETURN_DEPTH_MAX)));
     }
 }

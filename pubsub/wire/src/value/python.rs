@@ -11,15 +11,19 @@ pub fn repr(value: &Value) -> String {
         Value::Bool(false) => "False".into(),
         Value::Number(number) => number.to_string(),
         Value::String(text) => quoted(text),
-        Value::Array(items) => format!("[{}]", items.iter().map(repr).collect::<Vec<_>>().join(", ")),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(repr).collect::<Vec<_>>().join(", "))
+        }
         Value::Object(map) => {
-            let entry = |(name, value): (&String, &Value)| format!("{}: {}", quoted(name), repr(value));
+            let entry =
+                |(name, value): (&String, &Value)| format!("{}: {}", quoted(name), repr(value));
             format!("{{{}}}", map.iter().map(entry).collect::<Vec<_>>().join(", "))
         }
     }
 }
 
-/// `repr(text)`: in single quotes, unless only those occur in it. Letters that cannot be seen are written by number.
+/// `repr(text)`: in single quotes, unless only those occur in it. Letters that cannot be seen are
+/// written by number.
 pub fn quoted(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
     let mut out = String::from(quote);
@@ -29,7 +33,9 @@ pub fn quoted(text: &str) -> String {
             '\r' => out.push_str(r"\r"),
             '\t' => out.push_str(r"\t"),
             _ if letter == quote || letter == '\\' => out.extend(['\\', letter]),
-            _ if is_hidden(letter) || matches!(letter, '\u{a0}' | '\u{ad}') => out.push_str(&by_number(letter)),
+            _ if is_hidden(letter) || matches!(letter, '\u{a0}' | '\u{ad}') => {
+                out.push_str(&by_number(letter))
+            }
             _ => out.push(letter),
         }
     }
@@ -51,7 +57,9 @@ mod tests {
 
     #[test]
     fn quotes_are_pythons() {
-        for (text, expect) in [("a", "'a'"), ("it's", "\"it's\""), ("'\"", "'\\'\"'"), ("\\\u{1b}", "'\\\\\\x1b'")] {
+        for (text, expect) in
+            [("a", "'a'"), ("it's", "\"it's\""), ("'\"", "'\\'\"'"), ("\\\u{1b}", "'\\\\\\x1b'")]
+        {
             assert_eq!(quoted(text), expect);
         }
         assert_eq!(quoted("é\u{a0}\u{202e}\u{e0001}"), r"'é\xa0\u202e\U000e0001'");

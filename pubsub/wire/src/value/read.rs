@@ -1,6 +1,7 @@
 //! Values as people write them, in a word or in a YAML file.
 //!
-//! **Invariant.** Digits become a number only if that number prints as they were written: `3.10`, `007`, `1e3` and a jid stay text.
+//! **Invariant.** Digits become a number only if that number prints as they were written: `3.10`,
+//! `007`, `1e3` and a jid stay text.
 
 use crate::limits::VALUE_DEPTH_MAX;
 use crate::{Map, Value};
@@ -11,7 +12,8 @@ use serde_saphyr::{NonFiniteFloatPolicy, Options};
 /// A word is a list or mapping beyond the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a value nests deeper than {VALUE_DEPTH_MAX} lists and mappings, or has YAML aliases: flatten it, or quote it as text"
+    "a value nests deeper than {VALUE_DEPTH_MAX} lists and mappings, or has YAML aliases: \
+     flatten it, or quote it as text"
 )]
 pub struct TooComplex;
 
@@ -34,7 +36,9 @@ pub fn from_word(word: &str) -> Result<Value, TooComplex> {
             let budget = serde_saphyr::budget! { max_depth: VALUE_DEPTH_MAX, max_aliases: 0 };
             match yaml(word, serde_saphyr::options! { strict_booleans: true, budget: budget }) {
                 Ok(value) => value,
-                Err(error) if matches!(error.without_snippet(), serde_saphyr::Error::Budget { .. }) => {
+                Err(error)
+                    if matches!(error.without_snippet(), serde_saphyr::Error::Budget { .. }) =>
+                {
                     return Err(TooComplex);
                 }
                 Err(_) => word.into(),
@@ -62,7 +66,8 @@ fn yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphyr::Err
 }
 
 fn number_or_text(word: &str) -> Value {
-    let number = word.parse::<serde_json::Number>().ok().filter(|number| number.to_string() == word);
+    let number =
+        word.parse::<serde_json::Number>().ok().filter(|number| number.to_string() == word);
     number.map_or_else(|| word.into(), Value::Number)
 }
 
@@ -134,7 +139,8 @@ mod tests {
                 Ok(json!({"a": [word, 1.5], word: -3}))
             );
         }
-        let merged = from_yaml("a: &base {version: 3.10}\nb:\n  <<: *base\n  port: '80'\n").expect("YAML");
+        let merged =
+            from_yaml("a: &base {version: 3.10}\nb:\n  <<: *base\n  port: '80'\n").expect("YAML");
         assert_eq!(merged["b"], json!({"version": "3.10", "port": "80"}));
     }
 
@@ -151,7 +157,9 @@ mod tests {
         ] {
             assert_eq!(from_word(word), Ok(expect), "{word}");
         }
-        for word in ["", "'", "-", "yes", "[a] && [b]", "\"a\" \"b\"", "'a' 'b'", "a: b", "# no comment"] {
+        for word in
+            ["", "'", "-", "yes", "[a] && [b]", "\"a\" \"b\"", "'a' 'b'", "a: b", "# no comment"]
+        {
             assert_eq!(from_word(word), Ok(json!(word)));
         }
     }

@@ -6,8 +6,9 @@
 //!   refs/held/<id>      one ref for each held commit, written after that
 //! ```
 //!
-//! **Invariants.** Until the first write there is no directory and no process. A clean-up deletes a pack only after its successor
-//! is synced. A full disk or a killed git is never reported as corruption.
+//! **Invariants.** Until the first write there is no directory and no process. A clean-up deletes a
+//! pack only after its successor is synced. A full disk or a killed git is never reported as
+//! corruption.
 
 mod foreign;
 mod pack;
@@ -38,7 +39,8 @@ const INCOMING: &str = "incoming";
 const IDLE_READERS_MAX: usize = 2;
 
 /// Git's checks of foreign objects, less the harmless flaws that old histories have.
-const STRICT: &str = "--strict=zeroPaddedFilemode=ignore,badTimezone=ignore,missingSpaceBeforeDate=ignore";
+const STRICT: &str =
+    "--strict=zeroPaddedFilemode=ignore,badTimezone=ignore,missingSpaceBeforeDate=ignore";
 
 /// How long git may take to check the objects of a pushed directory: the largest tree at 6 MB/s.
 const OBJECTS_WITHIN: Duration = Duration::from_secs(1800);
@@ -95,29 +97,43 @@ impl GitRepository {
         Ok(self.write_synced(&self.path, "HEAD", "ref: refs/heads/main\n")?)
     }
 
-    /// `git` with `arguments` on this repository, with no configuration or environment of the machine. Its memory and its
-    /// processor time are limited; the caller gives it a deadline.
+    /// `git` with `arguments` on this repository, with no configuration or environment of the
+    /// machine. Its memory and its processor time are limited; the caller gives it a deadline.
     pub fn command(&self, arguments: &[&str]) -> Command {
         self.git(arguments).command
     }
 
-    /// Stores the pack of a `git push`, if its objects are well-formed and refer to nothing that is absent.
+    /// Stores the pack of a `git push`, if its objects are well-formed and refer to nothing that is
+    /// absent.
     pub fn receive(&self, mut pack: ForeignPack) -> Result<(), RepositoryError> {
         let limits = Limits::foreign(pack.index_within());
         self.index_pack(&[STRICT], limits, |input| Ok(io::copy(&mut pack.file, input).map(drop)?))
     }
 
-    /// [`Repository::write`] with the same checks. Git trusts objects that are here already, so nothing foreign may get in without them.
-    pub fn receive_objects(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError> {
+    /// [`Repository::write`] with the same checks. Git trusts objects that are here already, so
+    /// nothing foreign may get in without them.
+    pub fn receive_objects(
+        &self,
+        count: u32,
+        stream: &mut dyn Read,
+    ) -> Result<(), RepositoryError> {
         if count == 0 {
             return Ok(());
         }
-        self.index_pack(&[STRICT], Limits::foreign(OBJECTS_WITHIN), |input| pack::write(count, stream, input))
+        self.index_pack(&[STRICT], Limits::foreign(OBJECTS_WITHIN), |input| {
+            pack::write(count, stream, input)
+        })
     }
 
-    /// Writes a pack of exactly the objects `ids`. The pack has no deltas, so a remote's expensive deltas are never copied.
-    pub fn pack_objects(&self, ids: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
-        let git = self.git(&["pack-objects", "--quiet", "--stdout", "--window=0", "--no-reuse-delta"]);
+    /// Writes a pack of exactly the objects `ids`. The pack has no deltas, so a remote's expensive
+    /// deltas are never copied.
+    pub fn pack_objects(
+        &self,
+        ids: &[ObjectId],
+        out: &mut dyn Write,
+    ) -> Result<(), RepositoryError> {
+        let git =
+            self.git(&["pack-objects", "--quiet", "--stdout", "--window=0", "--no-reuse-delta"]);
         run(git, text(&lines(ids)), out, RepositoryError::Corrupt)
     }
 
@@ -125,13 +141,19 @@ impl GitRepository {
     pub fn is_ancestor(&self, old: ObjectId, new: ObjectId) -> Result<bool, RepositoryError> {
         let git = self.git(&["rev-list", "--max-count=1", "--stdin"]);
         let mut dropped = Vec::new();
-        run(git, text(&format!("{old}\n^{new}\n")), &mut dropped, |_| RepositoryError::Missing(new))?;
+        run(git, text(&format!("{old}\n^{new}\n")), &mut dropped, |_| {
+            RepositoryError::Missing(new)
+        })?;
         Ok(dropped.is_empty())
     }
 
-    /// The bytes on disk of all that the held commits `own` reach and the held commits `others` do not. Commits that are not held
-    /// are ignored.
-    pub fn exclusive_bytes(&self, own: &[ObjectId], others: &[ObjectId]) -> Result<u64, RepositoryError> {
+    /// The bytes on disk of all that the held commits `own` reach and the held commits `others` do
+    /// not. Commits that are not held are ignored.
+    pub fn exclusive_bytes(
+        &self,
+        own: &[ObjectId],
+        others: &[ObjectId],
+    ) -> Result<u64, RepositoryError> {
         let _packs = self.keep_packs();
         let held = self.held()?;
         let own = lines(own.iter().filter(|id| held.contains(id)));
@@ -145,7 +167,10 @@ impl GitRepository {
         run(git, text(&revisions), &mut printed, RepositoryError::Corrupt)?;
 
         let printed = String::from_utf8_lossy(&printed);
-        printed.trim().parse().map_err(|_| RepositoryError::Io(format!("git printed {printed:?} instead of a size")))
+        printed
+            .trim()
+            .parse()
+            .map_err(|_| RepositoryError::Io(format!("git printed {printed:?} instead of a size")))
     }
 
     fn git(&self, arguments: &[&str]) -> Git {
@@ -198,11 +223,20 @@ impl GitRepository {
         let mut printed = Vec::new();
         let mut git = Git::new(&self.path, &["index-pack", "--stdin", "--fix-thin"], limits);
         git.command.args(options).arg(&pack);
-        run(git, feed, &mut printed, |why| RepositoryError::Refused(format!("git refuses the pack: {why}")))?;
-        let name: ObjectId = String::from_utf8_lossy(&printed).split_whitespace().nth(1).unwrap_or_default().parse()?;
+        run(git, feed, &mut printed, |why| {
+            RepositoryError::Refused(format!("git refuses the pack: {why}"))
+        })?;
+        let name: ObjectId = String::from_utf8_lossy(&printed)
+            .split_whitespace()
+            .nth(1)
+            .unwrap_or_default()
+            .parse()?;
         // Git finds a pack by its index, so that comes last.
         for extension in ["pack", "idx"] {
-            fs::rename(pack.with_extension(extension), self.path.join(PACKS).join(format!("pack-{name}.{extension}")))?;
+            fs::rename(
+                pack.with_extension(extension),
+                self.path.join(PACKS).join(format!("pack-{name}.{extension}")),
+            )?;
         }
         Ok(())
     }
@@ -223,8 +257,17 @@ impl GitRepository {
     }
 
     /// Walks all that `revisions` reach, and fails if an object is absent.
-    fn walk(&self, revisions: &str, blame: impl FnOnce(String) -> RepositoryError) -> Result<(), RepositoryError> {
-        run(self.git(&["rev-list", "--objects", "--quiet", "--stdin"]), text(revisions), &mut io::sink(), blame)
+    fn walk(
+        &self,
+        revisions: &str,
+        blame: impl FnOnce(String) -> RepositoryError,
+    ) -> Result<(), RepositoryError> {
+        run(
+            self.git(&["rev-list", "--objects", "--quiet", "--stdin"]),
+            text(revisions),
+            &mut io::sink(),
+            blame,
+        )
     }
 }
 
@@ -234,7 +277,11 @@ impl Repository for GitRepository {
     }
 
     fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError> {
-        if self.exists() { self.with_reader(|reader| reader.infos(ids)) } else { Ok(vec![None; ids.len()]) }
+        if self.exists() {
+            self.with_reader(|reader| reader.infos(ids))
+        } else {
+            Ok(vec![None; ids.len()])
+        }
     }
 
     fn read(&self, id: ObjectId) -> Result<Object, RepositoryError> {
@@ -265,7 +312,12 @@ impl Repository for GitRepository {
         }
     }
 
-    fn pack(&self, want: &[ObjectId], have: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
+    fn pack(
+        &self,
+        want: &[ObjectId],
+        have: &[ObjectId],
+        out: &mut dyn Write,
+    ) -> Result<(), RepositoryError> {
         if want.is_empty() {
             return pack::write(0, &mut io::empty(), out);
         }
@@ -275,8 +327,17 @@ impl Repository for GitRepository {
         let _packs = self.keep_packs();
         let held = self.held()?;
         let revisions = lines(want) + &excluded(have.iter().filter(|id| held.contains(id)));
-        // `--shallow` makes deltas against `have` although revisions do not descend from each other.
-        let arguments = ["pack-objects", "--quiet", "--stdout", "--revs", "--thin", "--shallow", "--delta-base-offset"];
+        // `--shallow` makes deltas against `have` although revisions do not descend from each
+        // other.
+        let arguments = [
+            "pack-objects",
+            "--quiet",
+            "--stdout",
+            "--revs",
+            "--thin",
+            "--shallow",
+            "--delta-base-offset",
+        ];
         run(self.git(&arguments), text(&revisions), out, RepositoryError::Corrupt)
     }
 
@@ -290,7 +351,9 @@ impl Repository for GitRepository {
         if held.contains(&commit) {
             return Ok(());
         }
-        self.walk(&format!("{commit}^{{commit}}\n{}", excluded(held.iter())), |_| RepositoryError::Missing(commit))?;
+        self.walk(&format!("{commit}^{{commit}}\n{}", excluded(held.iter())), |_| {
+            RepositoryError::Missing(commit)
+        })?;
         sync(&self.path.join(PACKS))?;
         Ok(self.write_synced(&self.path.join(HELD), &commit.to_string(), &format!("{commit}\n"))?)
     }
@@ -302,9 +365,11 @@ impl Repository for GitRepository {
 
     fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
         let mut synced = self.synced.lock();
-        let held: BTreeSet<_> = self.names(HELD)?.iter().filter_map(|name| name.parse().ok()).collect();
+        let held: BTreeSet<_> =
+            self.names(HELD)?.iter().filter_map(|name| name.parse().ok()).collect();
         if !held.is_subset(&synced) {
-            // Another thread, or a process that was killed, may have made a ref without syncing it yet.
+            // Another thread, or a process that was killed, may have made a ref without syncing it
+            // yet.
             sync(&self.path.join(HELD))?;
         }
         synced.clone_from(&held);
@@ -358,7 +423,9 @@ impl Repository for GitRepository {
     }
 
     fn size_bytes(&self) -> Result<u64, RepositoryError> {
-        let size = |name: &String| fs::metadata(self.path.join(PACKS).join(name)).map_or(0, |file| file.len());
+        let size = |name: &String| {
+            fs::metadata(self.path.join(PACKS).join(name)).map_or(0, |file| file.len())
+        };
         Ok(self.names(PACKS)?.iter().map(size).sum())
     }
 }
@@ -367,7 +434,8 @@ fn lines<'a>(ids: impl IntoIterator<Item = &'a ObjectId>) -> String {
     ids.into_iter().map(|id| format!("{id}\n")).collect()
 }
 
-/// Leaves `commits` out of a walk. Git finds common history by dates, which revisions lack: so their layers and trees are named.
+/// Leaves `commits` out of a walk. Git finds common history by dates, which revisions lack: so
+/// their layers and trees are named.
 fn excluded<'a>(commits: impl Iterator<Item = &'a ObjectId>) -> String {
     commits.map(|id| format!("^{id}\n^{id}^@\n^{id}^{{tree}}\n")).collect()
 }

@@ -1,4 +1,5 @@
-//! A stream of objects as a pack without deltas (gitformat-pack(5)): one process and one sync store any number of them.
+//! A stream of objects as a pack without deltas (gitformat-pack(5)): one process and one sync store
+//! any number of them.
 
 use crate::engine::{Info, RepositoryError};
 use crate::stream::{BUFFER_BYTES, malformed, read_header};
@@ -11,14 +12,22 @@ use std::io::{self, BufReader, Read, Write};
 /// Larger files are stored as they are: most are archives and packages.
 const COMPRESSED_BYTES_MAX: u64 = 1 << 20;
 
-pub(super) fn write(count: u32, stream: &mut dyn Read, out: &mut dyn Write) -> Result<(), RepositoryError> {
+pub(super) fn write(
+    count: u32,
+    stream: &mut dyn Read,
+    out: &mut dyn Write,
+) -> Result<(), RepositoryError> {
     let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
     let mut pack = Checksummed { out, checksum: Sha1::new() };
     pack.write_all(&[*b"PACK", 2u32.to_be_bytes(), count.to_be_bytes()].concat())?;
     for _ in 0..count {
         let info = read_header(&mut stream)?;
         pack.write_all(&entry_header(info))?;
-        let level = if info.size <= COMPRESSED_BYTES_MAX { Compression::fast() } else { Compression::none() };
+        let level = if info.size <= COMPRESSED_BYTES_MAX {
+            Compression::fast()
+        } else {
+            Compression::none()
+        };
         let mut encoder = ZlibEncoder::new(&mut pack, level);
         if io::copy(&mut stream.by_ref().take(info.size), &mut encoder)? != info.size {
             return Err(malformed());
@@ -28,7 +37,8 @@ pub(super) fn write(count: u32, stream: &mut dyn Read, out: &mut dyn Write) -> R
     Ok(pack.out.write_all(&pack.checksum.finalize())?)
 }
 
-/// Three bits of kind and four of size, then seven more of size in each byte while the top bit is set.
+/// Three bits of kind and four of size, then seven more of size in each byte while the top bit is
+/// set.
 fn entry_header(info: Info) -> Vec<u8> {
     let kind: u8 = match info.kind {
         ObjectKind::Commit => 1,

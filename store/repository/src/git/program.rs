@@ -1,6 +1,7 @@
 //! Runs the program `git`, untouched by the configuration of the machine and its users.
 //!
-//! Every git has [`Limits`], which its children inherit, and is the kernel's first choice when the machine runs out of memory.
+//! Every git has [`Limits`], which its children inherit, and is the kernel's first choice when the
+//! machine runs out of memory.
 
 use crate::engine::RepositoryError;
 use crate::stream::BUFFER_BYTES;
@@ -32,7 +33,8 @@ const SETTINGS: [&str; 14] = [
     "pack.writeReverseIndex=false",
 ];
 
-/// Git's largest allocation: enough for the largest file, and the end of a delta that claims terabytes.
+/// Git's largest allocation: enough for the largest file, and the end of a delta that claims
+/// terabytes.
 const ALLOCATION_MAX: &str = "1100m";
 
 /// How much of git's error output is kept, in bytes.
@@ -51,8 +53,8 @@ const MACHINE_FAULTS: [&str; 9] = [
     "temporarily unavailable",
 ];
 
-/// Sets the limits in `$1` and `$2`, and becomes git. Setting them from here after the start would miss git's first children.
-/// Some containers forbid the change of the OOM score.
+/// Sets the limits in `$1` and `$2`, and becomes git. Setting them from here after the start would
+/// miss git's first children. Some containers forbid the change of the OOM score.
 const LIMIT_AND_RUN: &str = r#"ulimit -d "$1" && ulimit -t "$2" || exit 125
 shift 2
 { echo 1000 > /proc/self/oom_score_adj; } 2> /dev/null
@@ -80,7 +82,8 @@ impl Limits {
     pub(super) const READER: Self =
         Self { memory_mib: Self::OBJECTS_MIB, processor: None, silence: Duration::from_secs(120) };
 
-    /// Enough for the largest delta that is accepted, with its base, its result and the cache of bases.
+    /// Enough for the largest delta that is accepted, with its base, its result and the cache of
+    /// bases.
     const OBJECTS_MIB: u64 = 512;
 
     /// For checking the objects of a client.
@@ -105,7 +108,8 @@ impl Git {
     }
 }
 
-/// Returns `wanted` as an argument of `ulimit`, in `unit`s. The master's own limit holds if it is lower.
+/// Returns `wanted` as an argument of `ulimit`, in `unit`s. The master's own limit holds if it is
+/// lower.
 fn ulimit(resource: Resource, wanted: Option<u64>, unit: u64) -> String {
     let lowest = wanted.into_iter().chain(getrlimit(resource).current).min();
     lowest.map_or_else(|| "unlimited".into(), |limit| (limit / unit).to_string())
@@ -116,9 +120,19 @@ fn command(repository: &Path, arguments: &[&str], limits: Limits) -> Command {
     command.args(["-c", LIMIT_AND_RUN, "git"]);
     command.arg(ulimit(Resource::Data, Some(limits.memory_mib << 20), 1024));
     command.arg(ulimit(Resource::Cpu, limits.processor.map(|time| time.as_secs()), 1));
-    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).env("GIT_DIR", repository);
-    command.envs([("GIT_CONFIG_NOSYSTEM", "1"), ("GIT_TERMINAL_PROMPT", "0"), ("GIT_ALLOC_LIMIT", ALLOCATION_MAX)]);
-    command.args(SETTINGS.iter().flat_map(|setting| ["-c", setting])).args(arguments).current_dir("/");
+    command
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+        .env("GIT_DIR", repository);
+    command.envs([
+        ("GIT_CONFIG_NOSYSTEM", "1"),
+        ("GIT_TERMINAL_PROMPT", "0"),
+        ("GIT_ALLOC_LIMIT", ALLOCATION_MAX),
+    ]);
+    command
+        .args(SETTINGS.iter().flat_map(|setting| ["-c", setting]))
+        .args(arguments)
+        .current_dir("/");
     command
 }
 
@@ -137,14 +151,20 @@ impl Channel {
         Ok((Self { socket, silence }, theirs.into()))
     }
 
-    /// Runs `transfer` again if a signal interrupts it: the kernel does not restart calls on a socket with a timeout.
-    fn wait(&self, mut transfer: impl FnMut(&UnixStream) -> io::Result<usize>) -> io::Result<usize> {
+    /// Runs `transfer` again if a signal interrupts it: the kernel does not restart calls on a
+    /// socket with a timeout.
+    fn wait(
+        &self,
+        mut transfer: impl FnMut(&UnixStream) -> io::Result<usize>,
+    ) -> io::Result<usize> {
         loop {
             match transfer(&self.socket) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     let seconds = self.silence.as_secs();
-                    let message = format!("git did not answer within {seconds} s; check this master's disk and load");
+                    let message = format!(
+                        "git did not answer within {seconds} s; check this master's disk and load"
+                    );
                     return Err(io::Error::new(io::ErrorKind::TimedOut, message));
                 }
                 outcome => return outcome,
@@ -177,14 +197,22 @@ pub(super) struct Process {
 
 impl Process {
     /// Returns the process, its input and its output.
-    pub(super) fn start(Git { mut command, limits }: Git) -> Result<(Self, Channel, Channel), RepositoryError> {
+    pub(super) fn start(
+        Git { mut command, limits }: Git,
+    ) -> Result<(Self, Channel, Channel), RepositoryError> {
         let (input, stdin) = Channel::pair(limits.silence)?;
         let (output, stdout) = Channel::pair(limits.silence)?;
-        let mut child = command.stdin(stdin).stdout(stdout).stderr(Stdio::piped()).spawn().map_err(cannot_start)?;
+        let mut child = command
+            .stdin(stdin)
+            .stdout(stdout)
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(cannot_start)?;
 
         let Some(errors) = child.stderr.take() else { unreachable!("it is piped") };
         let mut process = Self { child, complaint: None };
-        process.complaint = Some(std::thread::Builder::new().name("git-stderr".into()).spawn(|| drain(errors))?);
+        process.complaint =
+            Some(std::thread::Builder::new().name("git-stderr".into()).spawn(|| drain(errors))?);
         Ok((process, input, output))
     }
 
@@ -193,18 +221,26 @@ impl Process {
     }
 
     /// Waits for its end. `blame` says what a failure means unless the machine caused it.
-    pub(super) fn finish(&mut self, blame: impl FnOnce(String) -> RepositoryError) -> Result<(), RepositoryError> {
+    pub(super) fn finish(
+        &mut self,
+        blame: impl FnOnce(String) -> RepositoryError,
+    ) -> Result<(), RepositoryError> {
         let status = self.child.wait()?;
         if status.success() {
             return Ok(());
         }
-        let complaint = self.complaint.take().and_then(|thread| thread.join().ok()).unwrap_or_default();
+        let complaint =
+            self.complaint.take().and_then(|thread| thread.join().ok()).unwrap_or_default();
         if status.code() == Some(EXIT_NOT_FOUND) {
             return Err(cannot_start(complaint));
         }
         let lower = complaint.to_lowercase();
-        if !matches!(status.code(), Some(1 | 128)) || MACHINE_FAULTS.iter().any(|words| lower.contains(words)) {
-            return Err(RepositoryError::Io(format!("git failed on this master ({status}): {complaint}")));
+        if !matches!(status.code(), Some(1 | 128))
+            || MACHINE_FAULTS.iter().any(|words| lower.contains(words))
+        {
+            return Err(RepositoryError::Io(format!(
+                "git failed on this master ({status}): {complaint}"
+            )));
         }
         Err(blame(complaint))
     }
@@ -261,7 +297,11 @@ mod tests {
 
     /// Runs `script` as a child of git, and returns what it prints.
     fn run_script(script: &str, limits: Limits) -> Result<String, RepositoryError> {
-        let git = Git::new(Path::new("/absent"), &["-c", &format!("alias.script=!{script}"), "script"], limits);
+        let git = Git::new(
+            Path::new("/absent"),
+            &["-c", &format!("alias.script=!{script}"), "script"],
+            limits,
+        );
         let mut printed = Vec::new();
         run(git, text(""), &mut printed, RepositoryError::Refused)?;
         Ok(String::from_utf8_lossy(&printed).into_owned())
@@ -280,6 +320,9 @@ mod tests {
 
         let error = run_script("exec sleep 5", limits).expect_err("no answer");
 
-        assert!(matches!(&error, RepositoryError::Io(why) if why.contains("git did not answer")), "{error:?}");
+        assert!(
+            matches!(&error, RepositoryError::Io(why) if why.contains("git did not answer")),
+            "{error:?}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! One `git cat-file` that answers many questions: starting a process costs as much as reading a hundred objects.
+//! One `git cat-file` that answers many questions: starting a process costs as much as reading a
+//! hundred objects.
 
 use super::program::{Channel, Git, Limits, Process};
 use crate::engine::{Info, RepositoryError};
@@ -7,7 +8,8 @@ use saltern_wire::files::ObjectId;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
-/// Questions that are sent before answers are read. They fit the smallest pipe, so neither side can block the other.
+/// Questions that are sent before answers are read. They fit the smallest pipe, so neither side can
+/// block the other.
 const QUESTIONS_MAX: usize = 80;
 
 /// After an error it may be out of step, and has to be dropped.
@@ -46,16 +48,25 @@ impl Reader {
         self.header()?.ok_or(RepositoryError::Missing(id))
     }
 
-    pub(super) fn content(&mut self, id: ObjectId, info: Info, out: &mut dyn Write) -> Result<(), RepositoryError> {
+    pub(super) fn content(
+        &mut self,
+        id: ObjectId,
+        info: Info,
+        out: &mut dyn Write,
+    ) -> Result<(), RepositoryError> {
         let found = copy_hashed(info, &mut self.output, out)?.ok_or_else(|| self.why_ended())?;
         if found != id {
-            return Err(RepositoryError::Corrupt(format!("the content of {id} does not match its id")));
+            return Err(RepositoryError::Corrupt(format!(
+                "the content of {id} does not match its id"
+            )));
         }
         self.output.read_exact(&mut [b'\n']).map_err(|error| self.why_failed(error))
     }
 
     fn ask(&mut self, questions: String) -> Result<(), RepositoryError> {
-        self.input.write_all((questions + "flush\n").as_bytes()).map_err(|error| self.why_failed(error))
+        self.input
+            .write_all((questions + "flush\n").as_bytes())
+            .map_err(|error| self.why_failed(error))
     }
 
     fn header(&mut self) -> Result<Option<Info>, RepositoryError> {

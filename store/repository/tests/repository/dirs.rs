@@ -1,4 +1,5 @@
-//! Directories that change while they are read. Names, links and modes are in `jepsen/tests/real/files/sources/`.
+//! Directories that change while they are read. Names, links and modes are in
+//! `jepsen/tests/real/files/sources/`.
 
 use crate::{content, git, refused};
 use saltern_repository::dir::Directory;
@@ -18,7 +19,10 @@ fn a_file_that_changes_after_its_scan_is_refused_and_then_read_anew() {
     refused(dir.hash(&scan, None), "motd changed while it was read");
     refused(dir.store(&old, &old.ids(), &*repository), "motd changed while it was read");
     let new = dir.hash(&dir.scan().expect("scanned"), Some(&old)).expect("hashed");
-    assert_eq!(content(&repository, dir.store(&new, &new.ids(), &*repository).expect("stored")), ["motd=three"]);
+    assert_eq!(
+        content(&repository, dir.store(&new, &new.ids(), &*repository).expect("stored")),
+        ["motd=three"]
+    );
 }
 
 #[test]
@@ -39,5 +43,8 @@ fn a_file_that_becomes_a_link_to_the_outside_is_not_read() {
 fn a_link_to_a_directory_above_is_refused() {
     let root = TempDir::new().expect("a directory");
     symlink(".", root.path().join("again")).expect("linked");
-    refused(Directory { path: root.path().into(), ..Directory::default() }.scan(), "again is a link that leads in a circle");
+    refused(
+        Directory { path: root.path().into(), ..Directory::default() }.scan(),
+        "again is a link that leads in a circle",
+    );
 }

@@ -12,13 +12,21 @@ fn memory_forgets_what_was_not_held() {
     let [held, written] = ["held", "written"].map(|text| layer_of(&shared, &[("a", text)]));
     shared.hold(held).expect("held");
     memory.lose_power();
-    assert_eq!((content(&shared, held), shared.missing(&[written])), (vec!["a=held".into()], Ok(vec![written])));
+    assert_eq!(
+        (content(&shared, held), shared.missing(&[written])),
+        (vec!["a=held".into()], Ok(vec![written]))
+    );
 }
 
 #[test]
 fn an_unused_repository_leaves_nothing_on_disk() {
     let (repository, dir) = git();
-    repository.held().and(repository.size_bytes()).and(repository.collect()).and(repository.verify()).expect("done");
+    repository
+        .held()
+        .and(repository.size_bytes())
+        .and(repository.collect())
+        .and(repository.verify())
+        .expect("done");
     assert_eq!(fs::read_dir(&dir).expect("listed").count(), 0);
 }
 
@@ -26,8 +34,14 @@ fn an_unused_repository_leaves_nothing_on_disk() {
 fn git_itself_finds_nothing_wrong_with_our_objects() {
     let (repository, _dir) = git();
     // Git sorts the directory `a` between `a.b` and `a0`.
-    repository.hold(layer_of(&repository, &[("a/x", ""), ("a.b", "1"), ("a0", "2"), ("ä", "3")])).expect("held");
-    let fsck = GitRepository::of(&*repository).expect("git").command(&["fsck", "--strict"]).output().expect("run");
+    repository
+        .hold(layer_of(&repository, &[("a/x", ""), ("a.b", "1"), ("a0", "2"), ("ä", "3")]))
+        .expect("held");
+    let fsck = GitRepository::of(&*repository)
+        .expect("git")
+        .command(&["fsck", "--strict"])
+        .output()
+        .expect("run");
     assert!(fsck.status.success(), "{fsck:?}");
 }
 
@@ -40,9 +54,14 @@ fn a_flipped_bit_or_a_lost_file_is_corruption() {
         let path = files.flatten().next().expect("a pack").path().with_extension(extension);
         let mut bytes = fs::read(&path).expect("read");
         *bytes.iter_mut().nth_back(60).expect("long enough") ^= 1;
-        fs::remove_file(&path).and_then(|()| if is_lost { Ok(()) } else { fs::write(&path, bytes) }).expect("damaged");
+        fs::remove_file(&path)
+            .and_then(|()| if is_lost { Ok(()) } else { fs::write(&path, bytes) })
+            .expect("damaged");
         let verdict = repository.verify();
-        assert!(matches!(verdict, Err(RepositoryError::Corrupt(_))), "{extension}, lost: {is_lost}: {verdict:?}");
+        assert!(
+            matches!(verdict, Err(RepositoryError::Corrupt(_))),
+            "{extension}, lost: {is_lost}: {verdict:?}"
+        );
     }
 }
 

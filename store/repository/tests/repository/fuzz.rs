@@ -8,7 +8,11 @@ use saltern_wire::{fuzz, keep};
 fn fuzz_git_objects() {
     let id = ObjectId([7; 20]);
     keep!("git_objects", "tree", Root { files: id, modes: Some(id) }.to_object().content);
-    keep!("git_objects", "commit", Commit { tree: id, parents: vec![id], subject: "a".into() }.to_object().content);
+    keep!(
+        "git_objects",
+        "commit",
+        Commit { tree: id, parents: vec![id], subject: "a".into() }.to_object().content
+    );
     keep!("git_objects", "modes", Modes([("ssh/key".into(), 0o600)].into()).to_object().content);
     fuzz!("git_objects", |bytes| {
         let tree = Tree::parse(bytes).inspect(|tree| {

@@ -57,7 +57,10 @@ fn a_link_leads_outside_only_to_a_named_target() {
         host.link("tree/link", target);
 
         refused(published(&host.dir("tree", &[])), OUTSIDE);
-        assert_eq!(published(&host.dir("tree", &["keys"])), Ok(vec![file.into(), "motd=hello".into()]));
+        assert_eq!(
+            published(&host.dir("tree", &["keys"])),
+            Ok(vec![file.into(), "motd=hello".into()])
+        );
     }
 }
 
@@ -78,7 +81,10 @@ fn a_link_does_not_publish_what_is_left_out() {
         host.write(&format!("tree/{hidden}"), "secret");
         host.link("tree/link", hidden);
 
-        refused(published(&Directory { ignored: vec!["private".into()], ..host.dir("tree", &[]) }), OUTSIDE);
+        refused(
+            published(&Directory { ignored: vec!["private".into()], ..host.dir("tree", &[]) }),
+            OUTSIDE,
+        );
     }
 }
 
@@ -102,7 +108,8 @@ fn a_named_link_that_came_with_a_checkout_stays_in_it() {
 fn a_named_link_of_another_user_stays_below_its_directory() {
     let host = Host::new();
     host.write("deploy/releases/7/motd", "hello");
-    let links = [("deploy/current", "releases/7"), ("deploy/beside", "../tree"), ("deploy/above", "..")];
+    let links =
+        [("deploy/current", "releases/7"), ("deploy/beside", "../tree"), ("deploy/above", "..")];
     links.iter().for_each(|(name, target)| host.link(name, target));
     assert_eq!(published(&host.dir("deploy/beside", &[])), Ok(vec!["motd=hello".into()]));
 
@@ -128,8 +135,14 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
         scope.spawn(|| {
             use rustix::fs::{CWD, RenameFlags, renameat_with};
             while !is_over.load(Ordering::Relaxed) {
-                renameat_with(CWD, host.path("tree/inner"), CWD, host.path("swap"), RenameFlags::EXCHANGE)
-                    .expect("swapped");
+                renameat_with(
+                    CWD,
+                    host.path("tree/inner"),
+                    CWD,
+                    host.path("swap"),
+                    RenameFlags::EXCHANGE,
+                )
+                .expect("swapped");
             }
         });
         for _ in 0..3_000 {

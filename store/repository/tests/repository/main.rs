@@ -1,7 +1,7 @@
 //! One suite over both engines, what only one of them does, directories, and hostile input.
 
-mod engines;
 mod dirs;
+mod engines;
 mod fuzz;
 mod links;
 mod packs;
@@ -25,7 +25,8 @@ fn layer_of(repository: &Shared, files: &[(&str, &str)]) -> ObjectId {
 }
 
 fn store(repository: &Shared, object: &Object) -> ObjectId {
-    let stream = [object.kind.header(object.content.len() as u64).as_bytes(), &object.content].concat();
+    let stream =
+        [object.kind.header(object.content.len() as u64).as_bytes(), &object.content].concat();
     repository.write(1, &mut &stream[..]).expect("stored");
     object.id().expect("no collision")
 }
@@ -37,12 +38,17 @@ fn view(repository: &Shared, revision: ObjectId) -> View {
 /// Every file of a revision, as `path=content`.
 fn content(repository: &Shared, revision: ObjectId) -> Vec<String> {
     let view = view(repository, revision);
-    let line = |path: String| Some(format!("{path}={}", String::from_utf8_lossy(&view.read(&path).expect("read")?)));
+    let line = |path: String| {
+        Some(format!("{path}={}", String::from_utf8_lossy(&view.read(&path).expect("read")?)))
+    };
     view.list("").expect("listed").into_keys().filter_map(line).collect()
 }
 
 #[track_caller]
 fn refused<T>(result: Result<T, RepositoryError>, words: &str) {
     let error = result.err();
-    assert!(matches!(&error, Some(RepositoryError::Refused(why)) if why.contains(words)), "{error:?}");
+    assert!(
+        matches!(&error, Some(RepositoryError::Refused(why)) if why.contains(words)),
+        "{error:?}"
+    );
 }

@@ -1,4 +1,5 @@
-//! What a client's pack may expand to. Whole commits are attacked in `jepsen/src/attack/cost/commits.rs`.
+//! What a client's pack may expand to. Whole commits are attacked in
+//! `jepsen/src/attack/cost/commits.rs`.
 
 use crate::refused;
 use flate2::Compression;
@@ -13,7 +14,9 @@ const OFFSET_DELTA: u8 = 6;
 
 /// A number in seven bits a byte, padded to five bytes.
 fn number(value: u64) -> Vec<u8> {
-    (0..5).map(|index| ((value >> (7 * index)) & 0x7f) as u8 | if index < 4 { 0x80 } else { 0 }).collect()
+    (0..5)
+        .map(|index| ((value >> (7 * index)) & 0x7f) as u8 | if index < 4 { 0x80 } else { 0 })
+        .collect()
 }
 
 fn entry(kind: u8, declared_bytes: u64, content: &[u8]) -> Vec<u8> {

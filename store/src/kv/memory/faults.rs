@@ -1,4 +1,5 @@
-//! What goes wrong with the disk of a simulated machine: lost power, torn ends, flipped bits, refused writes, older copies.
+//! What goes wrong with the disk of a simulated machine: lost power, torn ends, flipped bits,
+//! refused writes, older copies.
 
 use super::{Disk, File, Instance, MemoryEngine};
 use crate::kv::Table;
@@ -41,13 +42,15 @@ impl MemoryEngine {
         Hanging(Arc::clone(&self.hung))
     }
 
-    /// Cuts the power: what was not durable is gone, everything that was open is closed, and handles from before fail.
+    /// Cuts the power: what was not durable is gone, everything that was open is closed, and
+    /// handles from before fail.
     pub fn crash(&self) {
         self.crash_torn(&mut |_| 0);
     }
 
-    /// The same, but of what was not durable a beginning stays: `keep` is given how much there is of something, batches of an
-    /// instance or bytes at the end of a file, and says how much of it is on the disk.
+    /// The same, but of what was not durable a beginning stays: `keep` is given how much there is
+    /// of something, batches of an instance or bytes at the end of a file, and says how much of it
+    /// is on the disk.
     pub fn crash_torn(&self, keep: &mut dyn FnMut(usize) -> usize) {
         let mut disk = self.disk.lock();
         disk.boot += 1;
@@ -57,7 +60,11 @@ impl MemoryEngine {
             instance.visible = instance.durable.clone();
             instance.dirty.clear();
             let kept = if unsynced.is_empty() { 0 } else { keep(unsynced.len()) };
-            unsynced.into_iter().take(kept).flat_map(|batch| batch.ops).for_each(|op| instance.apply(op));
+            unsynced
+                .into_iter()
+                .take(kept)
+                .flat_map(|batch| batch.ops)
+                .for_each(|op| instance.apply(op));
             instance.persist();
             instance.open = false;
         }
@@ -89,8 +96,8 @@ impl MemoryEngine {
         self.disk.lock().unsynced_names.clear();
     }
 
-    /// Flips a bit of the log in `dir`, in the entry `back` places before the last one. Opening the log then reports corruption, as
-    /// with the real engine. False if there is no such entry.
+    /// Flips a bit of the log in `dir`, in the entry `back` places before the last one. Opening the
+    /// log then reports corruption, as with the real engine. False if there is no such entry.
     pub fn rot(&self, dir: &Path, back: usize) -> bool {
         let mut disk = self.disk.lock();
         let Some(instance) = disk.instances.get_mut(dir) else { return false };
@@ -114,11 +121,17 @@ impl MemoryEngine {
             durable: from.durable.clone(),
             ..Instance::default()
         };
-        let file = |from: &File| from.durable.clone().map(|bytes| File { durable: Some(bytes.clone()), bytes });
+        let file = |from: &File| {
+            from.durable.clone().map(|bytes| File { durable: Some(bytes.clone()), bytes })
+        };
         let files = disk.files.iter().filter_map(|(path, from)| Some((path.clone(), file(from)?)));
         let copy = Disk {
             boot: 0,
-            instances: disk.instances.iter().map(|(path, from)| (path.clone(), instance(from))).collect(),
+            instances: disk
+                .instances
+                .iter()
+                .map(|(path, from)| (path.clone(), instance(from)))
+                .collect(),
             files: files.collect(),
             dirs: disk.dirs.clone(),
             ..Disk::default()
@@ -126,8 +139,8 @@ impl MemoryEngine {
         Self { disk: Arc::new(Mutex::new(copy)), hung: Arc::default() }
     }
 
-    /// Puts everything at and below `path` back to what `older` holds there: a copy that was restored, or a disk that has
-    /// lost its newest writes. Nothing may be open there.
+    /// Puts everything at and below `path` back to what `older` holds there: a copy that was
+    /// restored, or a disk that has lost its newest writes. Nothing may be open there.
     pub fn put_back(&self, path: &Path, older: &Self) {
         let Disk { instances, files, dirs, .. } = std::mem::take(&mut *older.copy().disk.lock());
         let mut disk = self.disk.lock();
@@ -163,7 +176,9 @@ mod tests {
     }
 
     fn held(kv: &dyn Kv) -> Vec<u8> {
-        (1..=9).filter(|row| kv.get(Table::Log, &log_key(u64::from(*row))).expect("read").is_some()).collect()
+        (1..=9)
+            .filter(|row| kv.get(Table::Log, &log_key(u64::from(*row))).expect("read").is_some())
+            .collect()
     }
 
     #[test]
@@ -178,7 +193,10 @@ mod tests {
             engine.append_file(&dir.join("piece"), b"abc").expect("appended");
             engine.crash_torn(&mut |_| kept);
             let again = engine.open_log(&dir).expect("opens");
-            assert_eq!(held(again.as_ref()), (1..=2 + u8::try_from(kept).expect("few")).collect::<Vec<_>>());
+            assert_eq!(
+                held(again.as_ref()),
+                (1..=2 + u8::try_from(kept).expect("few")).collect::<Vec<_>>()
+            );
             let piece = engine.read_file(&dir.join("piece"), 0, 9).unwrap_or_default();
             assert_eq!(piece, b"abc"[..kept], "bytes of a file, too");
         }
@@ -192,7 +210,9 @@ mod tests {
         engine.crash();
         assert!(engine.rot(&dir, 1) && !engine.rot(&dir, 4), "there is no fifth entry");
         assert!(matches!(engine.open_log(&dir).err(), Some(StoreError::Corrupt { .. })));
-        let _bug = saltern_wire::testing::planted::choose(Some(saltern_wire::testing::planted::Planted::DefaultWalRecovery));
+        let _bug = saltern_wire::testing::planted::choose(Some(
+            saltern_wire::testing::planted::Planted::DefaultWalRecovery,
+        ));
         let again = engine.open_log(&dir).expect("the default recovery says nothing");
         assert_eq!(held(again.as_ref()), [1, 2], "and drops what was behind it");
     }

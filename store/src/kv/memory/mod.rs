@@ -1,14 +1,16 @@
 //! An engine in memory, for the simulation and for the tests of every crate above.
 //!
-//! One [`MemoryEngine`] is one machine's disk: clones share it, and it outlives whatever was opened on it. It keeps what is visible
-//! and what is durable apart, so that [`MemoryEngine::crash`] loses exactly what a power cut may lose: writes of a log instance
-//! since its last sync, of a state instance since its last flush, bytes of files that were appended or overwritten since their last
-//! sync. Renames, removals and replaced files are durable at once, as they are on a real disk with the fsyncs that [`super::disk`]
-//! performs. What was not durable is lost whole, or [`MemoryEngine::crash_torn`] keeps a beginning of it, as an engine may that has
-//! written some of it out by itself.
+//! One [`MemoryEngine`] is one machine's disk: clones share it, and it outlives whatever was opened
+//! on it. It keeps what is visible and what is durable apart, so that [`MemoryEngine::crash`] loses
+//! exactly what a power cut may lose: writes of a log instance since its last sync, of a state
+//! instance since its last flush, bytes of files that were appended or overwritten since their last
+//! sync. Renames, removals and replaced files are durable at once, as they are on a real disk with
+//! the fsyncs that [`super::disk`] performs. What was not durable is lost whole, or
+//! [`MemoryEngine::crash_torn`] keeps a beginning of it, as an engine may that has written some of
+//! it out by itself.
 //!
-//! Disks have faults of their own: [`MemoryEngine::rot`] flips a bit in a log, [`MemoryEngine::fail_writes`] refuses writes,
-//! [`MemoryEngine::hang`] lets syncs wait.
+//! Disks have faults of their own: [`MemoryEngine::rot`] flips a bit in a log,
+//! [`MemoryEngine::fail_writes`] refuses writes, [`MemoryEngine::hang`] lets syncs wait.
 //!
 //! It has no threads and no order but that of the calls: the same calls give the same bytes.
 
@@ -27,7 +29,8 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Rows that are copied out at a time while visiting, so that the disk is not locked while the visitor runs.
+/// Rows that are copied out at a time while visiting, so that the disk is not locked while the
+/// visitor runs.
 const VISIT_ROWS: usize = 64;
 /// The one file of a checkpoint.
 const DUMP: &str = "tables";
@@ -48,7 +51,8 @@ struct Disk {
     instances: BTreeMap<PathBuf, Instance>,
     files: BTreeMap<PathBuf, File>,
     dirs: BTreeSet<PathBuf>,
-    /// What names stood for before they were changed, where the directory was not synced after that: a crash brings it back.
+    /// What names stood for before they were changed, where the directory was not synced after
+    /// that: a crash brings it back.
     unsynced_names: Vec<(PathBuf, Option<File>)>,
     /// What every write fails with.
     refusing: Option<io::ErrorKind>,
@@ -95,22 +99,36 @@ impl MemoryEngine {
                 Some(dump) => undump(dir, &dump.bytes)?,
                 None => Rows::new(),
             };
-            disk.instances.insert(dir.into(), Instance { durable: visible.clone(), visible, ..Instance::default() });
+            disk.instances.insert(
+                dir.into(),
+                Instance { durable: visible.clone(), visible, ..Instance::default() },
+            );
         }
-        let Some(instance) = disk.instances.get_mut(dir) else { return Err(absent("opening", dir)) };
+        let Some(instance) = disk.instances.get_mut(dir) else {
+            return Err(absent("opening", dir));
+        };
         if instance.open {
             return Err(StoreError::Locked { path: dir.into() });
         }
         if let Some(rotten) = instance.rotten.clone() {
             if !planted::is(Planted::DefaultWalRecovery) {
-                return Err(StoreError::corrupt(format!("the log in {}", dir.display()), "a row has a wrong checksum"));
+                return Err(StoreError::corrupt(
+                    format!("the log in {}", dir.display()),
+                    "a row has a wrong checksum",
+                ));
             }
             instance.rotten = None;
             instance.apply(Op::DeleteRange(Table::Log, rotten, vec![u8::MAX]));
             instance.persist();
         }
         instance.open = true;
-        Ok(Arc::new(MemoryKv { disk: self.disk.clone(), hung: self.hung.clone(), path: dir.into(), boot, kind }))
+        Ok(Arc::new(MemoryKv {
+            disk: self.disk.clone(),
+            hung: self.hung.clone(),
+            path: dir.into(),
+            boot,
+            kind,
+        }))
     }
 }
 
@@ -125,7 +143,11 @@ fn crashed(doing: &'static str, path: &Path) -> StoreError {
 
 /// What the system says of a disk that takes no writes.
 fn refused(doing: &'static str, path: &Path, kind: io::ErrorKind) -> StoreError {
-    let cause = if kind == io::ErrorKind::StorageFull { "No space left on device" } else { "Input/output error" };
+    let cause = if kind == io::ErrorKind::StorageFull {
+        "No space left on device"
+    } else {
+        "Input/output error"
+    };
     StoreError::file(doing, path, &io::Error::new(kind, cause))
 }
 
@@ -142,7 +164,12 @@ fn dump(rows: &Rows) -> Vec<u8> {
 }
 
 fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
-    let torn = || StoreError::corrupt(format!("the checkpoint in {}", dir.display()), "it ends in the middle of a row");
+    let torn = || {
+        StoreError::corrupt(
+            format!("the checkpoint in {}", dir.display()),
+            "it ends in the middle of a row",
+        )
+    };
     let mut field = || -> Result<Option<Vec<u8>>, StoreError> {
         let Some((len, rest)) = bytes.split_first_chunk::<8>() else {
             return if bytes.is_empty() { Ok(None) } else { Err(torn()) };
@@ -156,7 +183,10 @@ fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
     while let Some(name) = field()? {
         let key = field()?.ok_or_else(torn)?;
         let value = field()?.ok_or_else(torn)?;
-        let table = Table::OF_STATE.iter().find(|table| table.name().as_bytes() == name).ok_or_else(torn)?;
+        let table = Table::OF_STATE
+            .iter()
+            .find(|table| table.name().as_bytes() == name)
+            .ok_or_else(torn)?;
         rows.insert((*table, key), value);
     }
     Ok(rows)
@@ -177,8 +207,11 @@ impl Instance {
                 if start >= end {
                     return;
                 }
-                let gone: Vec<_> =
-                    self.visible.range((table, start)..(table, end)).map(|(key, _)| key.clone()).collect();
+                let gone: Vec<_> = self
+                    .visible
+                    .range((table, start)..(table, end))
+                    .map(|(key, _)| key.clone())
+                    .collect();
                 for key in gone {
                     self.visible.remove(&key);
                     self.dirty.insert(key);
@@ -202,7 +235,13 @@ impl Instance {
     }
 
     /// The next rows of `span` behind `after`.
-    fn page(&self, table: Table, span: &Span, direction: Direction, after: Option<&[u8]>) -> Vec<super::Row> {
+    fn page(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        after: Option<&[u8]>,
+    ) -> Vec<super::Row> {
         let mut low = Bound::Included((table, span.start.clone()));
         let mut high = match &span.end {
             Some(end) => Bound::Excluded((table, end.clone())),
@@ -213,7 +252,8 @@ impl Instance {
             (Direction::Backward, Some(key)) => high = Bound::Excluded((table, key.to_vec())),
             (Direction::Forward | Direction::Backward, None) => {}
         }
-        if let (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end)) = (&low, &high)
+        if let (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end)) =
+            (&low, &high)
             && start >= end
         {
             return Vec::new();
@@ -221,9 +261,11 @@ impl Instance {
         let rows = self.visible.range((low, high));
         let copy = |((_, key), value): (&(Table, Vec<u8>), &Vec<u8>)| (key.clone(), value.clone());
         match direction {
-            Direction::Forward => {
-                rows.take_while(|((found, _), _)| *found == table).take(VISIT_ROWS).map(copy).collect()
-            }
+            Direction::Forward => rows
+                .take_while(|((found, _), _)| *found == table)
+                .take(VISIT_ROWS)
+                .map(copy)
+                .collect(),
             // Without an upper bound there are rows of later tables behind ours.
             Direction::Backward => rows
                 .rev()
@@ -238,7 +280,11 @@ impl Instance {
 
 impl MemoryKv {
     /// The same for what changes something, unless the disk refuses that.
-    fn change<T>(&self, doing: &'static str, work: impl FnOnce(&mut Instance) -> T) -> Result<T, StoreError> {
+    fn change<T>(
+        &self,
+        doing: &'static str,
+        work: impl FnOnce(&mut Instance) -> T,
+    ) -> Result<T, StoreError> {
         let refusing = self.disk.lock().refusing;
         match refusing {
             Some(kind) => Err(refused(doing, &self.path, kind)),
@@ -246,8 +292,13 @@ impl MemoryKv {
         }
     }
 
-    /// Runs `work` on the instance, unless the machine has crashed or the directory is gone since it was opened.
-    fn with<T>(&self, doing: &'static str, work: impl FnOnce(&mut Instance) -> T) -> Result<T, StoreError> {
+    /// Runs `work` on the instance, unless the machine has crashed or the directory is gone since
+    /// it was opened.
+    fn with<T>(
+        &self,
+        doing: &'static str,
+        work: impl FnOnce(&mut Instance) -> T,
+    ) -> Result<T, StoreError> {
         let mut disk = self.disk.lock();
         if disk.boot != self.boot {
             return Err(crashed(doing, &self.path));
@@ -264,7 +315,11 @@ struct MemoryFile {
 }
 
 impl MemoryFile {
-    fn with<T>(&self, doing: &'static str, work: impl FnOnce(&mut File) -> T) -> Result<T, StoreError> {
+    fn with<T>(
+        &self,
+        doing: &'static str,
+        work: impl FnOnce(&mut File) -> T,
+    ) -> Result<T, StoreError> {
         let mut disk = self.disk.lock();
         if disk.boot != self.boot {
             return Err(crashed(doing, &self.path));
@@ -285,7 +340,9 @@ impl FixedFile for MemoryFile {
             place.copy_from_slice(bytes);
             Some(())
         })?;
-        fits.ok_or_else(|| StoreError::file("overwriting a file", &self.path, &io::Error::other("beyond its end")))
+        fits.ok_or_else(|| {
+            StoreError::file("overwriting a file", &self.path, &io::Error::other("beyond its end"))
+        })
     }
 
     fn sync(&self) -> Result<(), StoreError> {
@@ -321,7 +378,13 @@ impl Kv for Frozen {
         Ok(self.instance.visible.get(&(table, key.to_vec())).cloned())
     }
 
-    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn visit(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
         visit_pages(|after| Ok(self.instance.page(table, span, direction, after)), visit)
     }
 
@@ -375,8 +438,16 @@ impl Kv for MemoryKv {
         self.with("reading", |instance| instance.visible.get(&(table, key.to_vec())).cloned())
     }
 
-    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
-        let page = |after: Option<&[u8]>| self.with("reading", |instance| instance.page(table, span, direction, after));
+    fn visit(
+        &self,
+        table: Table,
+        span: &Span,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
+        let page = |after: Option<&[u8]>| {
+            self.with("reading", |instance| instance.page(table, span, direction, after))
+        };
         visit_pages(page, visit)
     }
 
@@ -414,7 +485,10 @@ impl Kv for MemoryKv {
             instance.persist();
             dump(&instance.visible)
         })?;
-        self.disk.lock().files.insert(into.join(DUMP), File { durable: Some(bytes.clone()), bytes });
+        self.disk
+            .lock()
+            .files
+            .insert(into.join(DUMP), File { durable: Some(bytes.clone()), bytes });
         Ok(())
     }
 }
@@ -446,7 +520,10 @@ impl Engine for MemoryEngine {
             (None, Some(dump)) => undump(dir, &dump.bytes)?,
             (None, None) => return Err(absent("opening", dir)),
         };
-        Ok(Arc::new(Frozen { instance: Instance { visible, ..Instance::default() }, path: dir.into() }))
+        Ok(Arc::new(Frozen {
+            instance: Instance { visible, ..Instance::default() },
+            path: dir.into(),
+        }))
     }
 
     fn make_dir(&self, dir: &Path) -> Result<(), StoreError> {
@@ -458,7 +535,8 @@ impl Engine for MemoryEngine {
         let disk = self.disk.lock();
         let paths = disk.files.keys().chain(disk.instances.keys()).chain(&disk.dirs);
         let below = paths.filter_map(|path| path.strip_prefix(dir).ok()?.components().next());
-        let names: BTreeSet<String> = below.map(|name| name.as_os_str().to_string_lossy().into_owned()).collect();
+        let names: BTreeSet<String> =
+            below.map(|name| name.as_os_str().to_string_lossy().into_owned()).collect();
         Ok(names.into_iter().collect())
     }
 
@@ -509,8 +587,11 @@ impl Engine for MemoryEngine {
         self.remove(to)?;
         let mut disk = self.disk.lock();
         let below = |path: &Path| path.strip_prefix(from).map(|rest| to.join(rest)).ok();
-        let copies: Vec<_> =
-            disk.files.iter().filter_map(|(path, file)| Some((below(path)?, file.bytes.clone()))).collect();
+        let copies: Vec<_> = disk
+            .files
+            .iter()
+            .filter_map(|(path, file)| Some((below(path)?, file.bytes.clone())))
+            .collect();
         for (path, bytes) in copies {
             disk.files.insert(path, File { durable: Some(bytes.clone()), bytes });
         }
@@ -519,17 +600,23 @@ impl Engine for MemoryEngine {
 
     fn clone_file(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
         let mut disk = self.disk.lock();
-        let bytes = disk.files.get(from).map(|file| file.bytes.clone()).ok_or_else(|| absent("copying", from))?;
+        let bytes = disk
+            .files
+            .get(from)
+            .map(|file| file.bytes.clone())
+            .ok_or_else(|| absent("copying", from))?;
         disk.files.insert(to.into(), File { durable: None, bytes });
         Ok(())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
         let mut disk = self.disk.lock();
-        let moved: Vec<PathBuf> = disk.files.keys().filter(|path| path.starts_with(from)).cloned().collect();
+        let moved: Vec<PathBuf> =
+            disk.files.keys().filter(|path| path.starts_with(from)).cloned().collect();
         for path in moved {
             if let (Ok(rest), Some(file)) = (path.strip_prefix(from), disk.files.remove(&path)) {
-                let renamed = if rest.as_os_str().is_empty() { to.to_path_buf() } else { to.join(rest) };
+                let renamed =
+                    if rest.as_os_str().is_empty() { to.to_path_buf() } else { to.join(rest) };
                 if planted::is(Planted::RenameWithoutDirsync) {
                     disk.unsynced_names.push((path.clone(), Some(file.clone())));
                     let before = disk.files.get(&renamed).cloned();

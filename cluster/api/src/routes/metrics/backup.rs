@@ -7,11 +7,18 @@ use std::time::Duration;
 
 /// Nothing is registered on a master that makes none: an alert on a missing figure would never end.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let (Some(schedule), Some(cluster)) = (&api.schedule, api.consensus.tables().cluster()) else { return };
+    let (Some(schedule), Some(cluster)) = (&api.schedule, api.consensus.tables().cluster()) else {
+        return;
+    };
     let status = schedule.status(cluster);
     if let Some(age) = status.age_seconds {
         let help = "Time since the newest scheduled backup was finished";
-        registry.register_with_unit("backup_age", help, Unit::Seconds, seconds(Duration::from_secs(age)));
+        registry.register_with_unit(
+            "backup_age",
+            help,
+            Unit::Seconds,
+            seconds(Duration::from_secs(age)),
+        );
     }
     let (made, failed) = schedule.outcomes();
     counter(registry, "backups_created", "Scheduled backups that were made since the start", made);

@@ -44,7 +44,9 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let rejections = api.rejections();
     let refused: Family<RejectionLabels, Counter> = Family::default();
     for reason in Reason::ALL {
-        refused.get_or_create(&RejectionLabels { reason: reason.name() }).inc_by(rejections.refused(reason));
+        refused
+            .get_or_create(&RejectionLabels { reason: reason.name() })
+            .inc_by(rejections.refused(reason));
     }
     registry.register(
         "rejections",
@@ -55,17 +57,41 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     for queue in Queue::ALL {
         expired.get_or_create(&Waited { queue: queue.name() }).inc_by(rejections.expired(queue));
     }
-    registry.register("expired", "Work that was dropped because its caller stopped waiting, by queue", expired);
+    registry.register(
+        "expired",
+        "Work that was dropped because its caller stopped waiting, by queue",
+        expired,
+    );
     let (published, failed) = rejections.frames();
     counter(registry, "fanout_frames", "Frames that were handed to the fan-out", published);
-    counter(registry, "fanout_frames_failed", "Frames that could not be handed to the fan-out", failed);
+    counter(
+        registry,
+        "fanout_frames_failed",
+        "Frames that could not be handed to the fan-out",
+        failed,
+    );
     let counts = api.sessions.roster().counts();
-    count(registry, "sessions_attached", "Sessions on this master, accepted or not", counts.attached);
+    count(
+        registry,
+        "sessions_attached",
+        "Sessions on this master, accepted or not",
+        counts.attached,
+    );
     let strangers = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
-    count(registry, "sessions_unaccepted", "Sessions of minions that are not accepted (yet)", strangers);
+    count(
+        registry,
+        "sessions_unaccepted",
+        "Sessions of minions that are not accepted (yet)",
+        strangers,
+    );
     queue(registry, api);
     let held = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
-    registry.register_with_unit("inbox_queued", "What minions sent and the log has not taken yet", Unit::Bytes, held);
+    registry.register_with_unit(
+        "inbox_queued",
+        "What minions sent and the log has not taken yet",
+        Unit::Bytes,
+        held,
+    );
     let (given, waiting) = api.sessions.credit().figures();
     let help = "What minions were given to send of their outboxes and the log has not taken yet";
     registry.register_with_unit("credit_granted", help, Unit::Bytes, gauge(given));
@@ -76,26 +102,35 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     for (lane, taken) in [("control", control), ("bulk", bulk)] {
         proposals.get_or_create(&Lane { lane }).set(cast::saturating::<i64>(taken));
     }
-    registry.register("proposals_in_flight", "Proposals under way at this master while it leads, by lane", proposals);
+    registry.register(
+        "proposals_in_flight",
+        "Proposals under way at this master while it leads, by lane",
+        proposals,
+    );
     databases(registry, api);
     if let Some(proxy) = &api.proxy {
         let events: Family<Event, Counter> = Family::default();
         for (event, value) in proxy.counters.snapshot() {
             events.get_or_create(&Event { event }).inc_by(value);
         }
-        registry.register("zmtp_proxy_events", "What the ZMTP proxy did with connections of minions, by event", events);
+        registry.register(
+            "zmtp_proxy_events",
+            "What the ZMTP proxy did with connections of minions, by event",
+            events,
+        );
     }
 }
 
 /// The queue of those who want to attach.
 fn queue(registry: &mut Registry, api: &Api) {
     let queue = api.sessions.queue();
-    let help = "Minions that may attach here a second: from what a handshake takes, and the setting attach_per_second";
+    let help = "Minions that may attach here a second: from what a handshake takes, \
+                and the setting attach_per_second";
     count(registry, "attach_rate", help, queue.rate as u64);
     let help = "Time that the cryptography of a handshake takes this master, on average";
     registry.register_with_unit("handshake_cost", help, Unit::Seconds, seconds(queue.cost));
-    let help =
-        "Time over which this master's minions would spread if it died: at most the setting reconnect_window_ms_max";
+    let help = "Time over which this master's minions would spread if it died: \
+                at most the setting reconnect_window_ms_max";
     let window = seconds(api.sessions.reconnect_window());
     registry.register_with_unit("reconnect_window", help, Unit::Seconds, window);
     let help = "Slots for attaching that are given and not yet taken";
@@ -111,7 +146,8 @@ fn queue(registry: &mut Registry, api: &Api) {
     ] {
         slots.get_or_create(&Event { event }).inc_by(value);
     }
-    let help = "Those who wanted to attach: entered at once, slots given, taken and expired, sent away without a slot";
+    let help = "Those who wanted to attach: entered at once, slots given, taken and expired, \
+                sent away without a slot";
     registry.register("attach_slots", help, slots);
 }
 
@@ -127,7 +163,8 @@ fn databases(registry: &mut Registry, api: &Api) {
         set(&unflushed, pressure.unflushed_bytes);
         set(&owed, pressure.owed_bytes);
     }
-    let help = "1 while writes to the database wait until it has caught up: returns are refused until then";
+    let help = "1 while writes to the database wait until it has caught up: \
+                returns are refused until then";
     registry.register("write_stopped", help, stopped);
     let help = "Bytes per second that writes to the database are slowed to, 0 while they are not";
     registry.register("write_throttle_bytes_per_second", help, slowed);

@@ -27,7 +27,12 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     registry.register_with_unit("peer_round_trip_p99", help, Unit::Seconds, most);
     let timing = duty::status(&api.consensus, &master_list);
     let heartbeat = seconds(Duration::from_millis(api.consensus.timing().heartbeat_ms));
-    registry.register_with_unit("raft_heartbeat_interval", "Raft's timing on this master", Unit::Seconds, heartbeat);
+    registry.register_with_unit(
+        "raft_heartbeat_interval",
+        "Raft's timing on this master",
+        Unit::Seconds,
+        heartbeat,
+    );
     let help = "1 while a round trip between voters is longer than the cluster's profile bears";
     count(registry, "profile_latency_exceeded", help, u64::from(timing.latency_warning.is_some()));
     let help = "Masters that run with another timing than the cluster's profile";

@@ -6,16 +6,19 @@
 //!              ─ adds the parts up, and checks the result
 //! ```
 //!
-//! **Invariant.** What a signer committed to is good for one answer: it is taken out before the answer is made.
+//! **Invariant.** What a signer committed to is good for one answer: it is taken out before the
+//! answer is made.
 
 use super::Unsigned;
+use crate::handle::Consensus;
 use crate::mesh::message::{Channel, Request, Response};
 use crate::pki::signer::{Began, CaError, Finish, Signable, ca_of};
-use crate::handle::Consensus;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_wire::MasterId;
-use saltern_wire::crypto::threshold::{Ceremony, Custody, Holders, PartialSignature, ThresholdError, commit};
+use saltern_wire::crypto::threshold::{
+    Ceremony, Custody, Holders, PartialSignature, ThresholdError, commit,
+};
 use saltern_wire::crypto::{PublicKey, Signature};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,8 +35,9 @@ const CONFIRM_WITHIN: Duration = Duration::from_millis(1500);
 /// Pause before the masters are asked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// How much later a signer is asked for each attempt that it spoilt: above the longest round trip between masters. It is still
-/// asked, because the fault may pass and the other holders may be away.
+/// How much later a signer is asked for each attempt that it spoilt: above the longest round trip
+/// between masters. It is still asked, because the fault may pass and the other holders may be
+/// away.
 const DELAY_PER_FAILURE: Duration = Duration::from_millis(300);
 
 /// Who holds the CA's key.
@@ -51,7 +55,11 @@ pub fn begin_here(consensus: &Consensus, asker: MasterId) -> Result<Began, CaErr
 }
 
 /// This master's part of a signature that `asker` began with it.
-pub async fn finish_here(consensus: &Consensus, asker: MasterId, finish: &Finish) -> Result<PartialSignature, CaError> {
+pub async fn finish_here(
+    consensus: &Consensus,
+    asker: MasterId,
+    finish: &Finish,
+) -> Result<PartialSignature, CaError> {
     let Some(nonces) = consensus.signer().take_nonces(asker, finish.number) else {
         return Err(CaError::Rejected("no such signature was begun here".into()));
     };
@@ -61,11 +69,13 @@ pub async fn finish_here(consensus: &Consensus, asker: MasterId, finish: &Finish
     let key = ca_of(consensus.tables())?;
     let share = consensus.signer().share(custody.holders.number)?;
     let Finish { commitments, .. } = finish;
-    let ceremony = Ceremony { key: &key, holders: &custody.holders, commitments, message: &message };
+    let ceremony =
+        Ceremony { key: &key, holders: &custody.holders, commitments, message: &message };
     Ok(ceremony.sign(&share, consensus.id(), nonces)?)
 }
 
-/// Has a majority sign. Tried again until it does, for a while; an error at once if this master's truth wants no such signature.
+/// Has a majority sign. Tried again until it does, for a while; an error at once if this master's
+/// truth wants no such signature.
 pub async fn sign(consensus: &Consensus, wanted: &Signable) -> Result<Signature, Unsigned> {
     let deadline = consensus.clock().monotonic() + SIGN_WITHIN;
     let mut coordinator = Coordinator { rounds: consensus, wanted, failures: BTreeMap::new() };
@@ -106,11 +116,21 @@ struct Coordinator<'a> {
 }
 
 impl Coordinator<'_> {
-    async fn attempt(&mut self, key: &PublicKey, holders: &Holders, message: &[u8]) -> Result<Signature, String> {
+    async fn attempt(
+        &mut self,
+        key: &PublicKey,
+        holders: &Holders,
+        message: &[u8],
+    ) -> Result<Signature, String> {
         let began = self.choose_signers(holders).await?;
-        let commitments: BTreeMap<_, _> = began.iter().map(|(signer, began)| (*signer, began.commitment)).collect();
+        let commitments: BTreeMap<_, _> =
+            began.iter().map(|(signer, began)| (*signer, began.commitment)).collect();
         let asked = began.iter().map(|(signer, began)| {
-            let finish = Finish { number: began.number, wanted: self.wanted.clone(), commitments: commitments.clone() };
+            let finish = Finish {
+                number: began.number,
+                wanted: self.wanted.clone(),
+                commitments: commitments.clone(),
+            };
             self.rounds.finish(*signer, finish)
         });
         let answers = futures::future::join_all(asked).await;
@@ -128,7 +148,8 @@ impl Coordinator<'_> {
         if !failed.is_empty() {
             return Err(failed.join("; "));
         }
-        let signed = Ceremony { key, holders, commitments: &commitments, message }.aggregate(&parts);
+        let signed =
+            Ceremony { key, holders, commitments: &commitments, message }.aggregate(&parts);
         if let Err(error @ ThresholdError::WrongPart(signer)) = &signed {
             tracing::warn!(%error, "asking other signers");
             *self.failures.entry(*signer).or_default() += 1;
@@ -139,12 +160,15 @@ impl Coordinator<'_> {
     /// The first holders that answer, as many as sign together.
     async fn choose_signers(&self, holders: &Holders) -> Result<BTreeMap<MasterId, Began>, String> {
         let threshold = usize::from(holders.threshold);
-        let mut answers: FuturesUnordered<_> = holders.shares.iter().map(|(holder, _)| self.begin(*holder)).collect();
+        let mut answers: FuturesUnordered<_> =
+            holders.shares.iter().map(|(holder, _)| self.begin(*holder)).collect();
         let mut began = BTreeMap::new();
         let mut failed = Vec::new();
         while let Some((holder, answer)) = answers.next().await {
             match answer {
-                Ok(answer) if answer.commitment.is_well_formed() => _ = began.insert(holder, answer),
+                Ok(answer) if answer.commitment.is_well_formed() => {
+                    _ = began.insert(holder, answer)
+                }
                 Ok(_) => failed.push(format!("master {holder}: its commitment is malformed")),
                 Err(cause) => failed.push(format!("master {holder}: {cause}")),
             }

@@ -1,10 +1,13 @@
-//! The pure half of presence: what one master knows of who is attached where, and what it still owes its peers.
+//! The pure half of presence: what one master knows of who is attached where, and what it still
+//! owes its peers.
 //!
-//! **Invariants.** A seat belongs to the master that reported it; news of a master replaces or amends that master's seats
-//! only. A delta is taken only on top of exactly the news before it, otherwise a whole list is asked for: a lost message
-//! leaves a gap that is noticed, never a seat that stays for ever. Time comes in as an argument (`now`, monotonic).
+//! **Invariants.** A seat belongs to the master that reported it; news of a master replaces or
+//! amends that master's seats only. A delta is taken only on top of exactly the news before it,
+//! otherwise a whole list is asked for: a lost message leaves a gap that is noticed, never a seat
+//! that stays for ever. Time comes in as an argument (`now`, monotonic).
 //!
-//! **It refuses** to remember departures of more minions than are accepted: [`Table::forget`] drops those that are gone.
+//! **It refuses** to remember departures of more minions than are accepted: [`Table::forget`] drops
+//! those that are gone.
 
 use saltern_consensus::mesh::presence::{AttachRoom, Departure, Heard, PresenceUpdate, Seat};
 use saltern_wire::agent::AgentReport;
@@ -14,16 +17,17 @@ use saltern_wire::{LogicalTime, MasterId, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a master may be silent before its sessions are called unknown: three of the intervals in which a master with
-/// nothing to say says so ([`super::UPDATE_IDLE`]).
+/// How long a master may be silent before its sessions are called unknown: three of the intervals
+/// in which a master with nothing to say says so ([`super::UPDATE_IDLE`]).
 pub const SILENT_AFTER: Duration = Duration::from_secs(6);
 
-/// How long a silent master's sessions stay unknown. By then its minions have moved if they could (a frozen master is
-/// noticed by them within 20 s), so a minion that is attached nowhere else is disconnected.
+/// How long a silent master's sessions stay unknown. By then its minions have moved if they could
+/// (a frozen master is noticed by them within 20 s), so a minion that is attached nowhere else is
+/// disconnected.
 pub const LOST_AFTER: Duration = Duration::from_secs(30);
 
-/// Round trips that differ by less count as unchanged: a busy machine alone makes that much. A change is a
-/// message to every other master, and thousands of minions measure every few seconds.
+/// Round trips that differ by less count as unchanged: a busy machine alone makes that much. A
+/// change is a message to every other master, and thousands of minions measure every few seconds.
 const ROUND_TRIP_NOISE_US: u64 = 2_000;
 
 /// Where one minion is.
@@ -64,7 +68,8 @@ impl From<Coverage> for saltern_wire::api::Coverage {
     }
 }
 
-/// What changed for the cluster as a whole: which minions came, left, or are attached to another master than before.
+/// What changed for the cluster as a whole: which minions came, left, or are attached to another
+/// master than before.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Change(BTreeMap<MinionId, Step>);
 
@@ -176,7 +181,8 @@ impl Table {
         }
     }
 
-    /// The other masters are now exactly these. Seats of a master that left the master list go with it.
+    /// The other masters are now exactly these. Seats of a master that left the master list go with
+    /// it.
     pub fn set_peers(&mut self, masters: &BTreeSet<MasterId>, now: Duration) {
         self.peers.retain(|id, _| masters.contains(id));
         for id in masters.iter().filter(|id| **id != self.own) {
@@ -189,12 +195,14 @@ impl Table {
         self.room = room;
     }
 
-    /// Records why this master's kernel refuses the configured `tcp_congestion`. The others get it with the next message.
+    /// Records why this master's kernel refuses the configured `tcp_congestion`. The others get it
+    /// with the next message.
     pub fn set_congestion_refusal(&mut self, refusal: Option<String>) {
         self.congestion_refusal = refusal;
     }
 
-    /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master has reported so.
+    /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master
+    /// has reported so.
     pub fn congestion_refusal_of(&self, master: MasterId) -> Option<String> {
         if master == self.own {
             return self.congestion_refusal.clone();
@@ -204,7 +212,8 @@ impl Table {
 
     /// What the other masters that answer could take on together.
     pub fn room_of_others(&self, now: Duration) -> AttachRoom {
-        let heard = self.peers.iter().filter(|(id, _)| self.hears(**id, now)).map(|(_, peer)| peer.room);
+        let heard =
+            self.peers.iter().filter(|(id, _)| self.hears(**id, now)).map(|(_, peer)| peer.room);
         heard.fold(AttachRoom::default(), |sum, room| AttachRoom {
             rate: sum.rate.saturating_add(room.rate),
             burst: sum.burst.saturating_add(room.burst),
@@ -233,8 +242,8 @@ impl Table {
         change
     }
 
-    /// A minion that is attached here measured a round trip. The others hear of it with the next message, if it says anything
-    /// new.
+    /// A minion that is attached here measured a round trip. The others hear of it with the next
+    /// message, if it says anything new.
     pub fn note_round_trip(&mut self, minion: &MinionId, round_trip_us: u64) {
         let Some(seat) = self.seats.get_mut(minion) else { return };
         if seat.round_trip_us.is_none_or(|before| is_other_round_trip(before, round_trip_us)) {
@@ -245,7 +254,9 @@ impl Table {
 
     /// Keeps what the agent of a minion that is attached here says of itself; whether that is news.
     pub fn note_agent(&mut self, minion: &MinionId, agent: &AgentReport) -> bool {
-        let Some(seat) = self.seats.get_mut(minion).filter(|seat| seat.agent != *agent) else { return false };
+        let Some(seat) = self.seats.get_mut(minion).filter(|seat| seat.agent != *agent) else {
+            return false;
+        };
         seat.agent = agent.clone();
         self.owe(minion);
         true
@@ -258,14 +269,21 @@ impl Table {
     }
 
     /// Takes `update` from `from`.
-    pub fn handle_update(&mut self, from: MasterId, update: PresenceUpdate, now: Duration) -> (Heard, Change) {
+    pub fn handle_update(
+        &mut self,
+        from: MasterId,
+        update: PresenceUpdate,
+        now: Duration,
+    ) -> (Heard, Change) {
         let mut change = Change::default();
         let Some(peer) = self.peers.get_mut(&from) else { return (Heard::Gap, change) };
         peer.heard = now;
         peer.known = true;
         peer.room = update.room;
         peer.congestion_refusal = update.congestion_refusal;
-        let follows = peer.last.is_some_and(|(boot, last)| boot == update.boot && update.sequence == last + 1);
+        let follows = peer
+            .last
+            .is_some_and(|(boot, last)| boot == update.boot && update.sequence == last + 1);
         if !update.whole && !follows {
             // Its seats stay as they were; the whole list that now follows corrects them.
             return (Heard::Gap, change);
@@ -273,10 +291,16 @@ impl Table {
         peer.last = Some((update.boot, update.sequence));
         let mut left = update.departed;
         if update.whole {
-            let listed: BTreeSet<&MinionId> = update.attached.iter().map(|seat| &seat.minion).collect();
+            let listed: BTreeSet<&MinionId> =
+                update.attached.iter().map(|seat| &seat.minion).collect();
             let latest = update.attached.iter().map(|seat| seat.since).max().unwrap_or_default();
             let unlisted = peer.seats.values().filter(|seat| !listed.contains(&seat.minion));
-            left.extend(unlisted.map(|seat| Departure { minion: seat.minion.clone(), at: seat.since.max(latest) }));
+            left.extend(
+                unlisted.map(|seat| Departure {
+                    minion: seat.minion.clone(),
+                    at: seat.since.max(latest),
+                }),
+            );
         }
         for seat in update.attached {
             let minion = seat.minion.clone();
@@ -297,8 +321,9 @@ impl Table {
         (Heard::Taken, change)
     }
 
-    /// The next message to `to`: only what it lacks, `None` if there is no such peer. Empty if it lacks nothing, which still
-    /// says that this master lives. The caller reports the outcome with [`Table::handle_heard`].
+    /// The next message to `to`: only what it lacks, `None` if there is no such peer. Empty if it
+    /// lacks nothing, which still says that this master lives. The caller reports the outcome with
+    /// [`Table::handle_heard`].
     pub fn poll_update(&mut self, to: MasterId) -> Option<PresenceUpdate> {
         let boot = self.boot;
         let gone = &self.gone;
@@ -319,7 +344,15 @@ impl Table {
         let departed = departed.collect();
         let room = self.room;
         let congestion_refusal = self.congestion_refusal.clone();
-        Some(PresenceUpdate { boot, sequence: owed.sequence, whole, attached, departed, room, congestion_refusal })
+        Some(PresenceUpdate {
+            boot,
+            sequence: owed.sequence,
+            whole,
+            attached,
+            departed,
+            room,
+            congestion_refusal,
+        })
     }
 
     /// What became of the last message to `to`; `None` if it is not known to have arrived.
@@ -336,7 +369,11 @@ impl Table {
 
     /// The other masters that have yet to be told of a change.
     pub fn owing(&self) -> Vec<MasterId> {
-        self.peers.iter().filter(|(_, peer)| !peer.owed.changed.is_empty()).map(|(id, _)| *id).collect()
+        self.peers
+            .iter()
+            .filter(|(_, peer)| !peer.owed.changed.is_empty())
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// The next message to every peer is whole: repairs whatever else went wrong.
@@ -346,12 +383,14 @@ impl Table {
         }
     }
 
-    /// Gives up on the sessions of masters that have been silent for [`LOST_AFTER`]: a minion that is attached nowhere else has
-    /// left, as of `at`. A master that comes back is asked for its whole list.
+    /// Gives up on the sessions of masters that have been silent for [`LOST_AFTER`]: a minion that
+    /// is attached nowhere else has left, as of `at`. A master that comes back is asked for its
+    /// whole list.
     pub fn poll_lost(&mut self, now: Duration, at: LogicalTime) -> Change {
         let mut change = Change::default();
-        let lost =
-            |(_, peer): &(&MasterId, &mut Peer)| !peer.seats.is_empty() && now.saturating_sub(peer.heard) >= LOST_AFTER;
+        let lost = |(_, peer): &(&MasterId, &mut Peer)| {
+            !peer.seats.is_empty() && now.saturating_sub(peer.heard) >= LOST_AFTER
+        };
         let mut left = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(lost) {
             peer.last = None;
@@ -388,7 +427,10 @@ impl Table {
         if let Some(seat) = self.seats.get(minion) {
             return at(Presentness::Connected, self.own, seat);
         }
-        let seated = self.peers.iter().filter_map(|(id, peer)| peer.seats.get(minion).map(|seat| (*id, peer, seat)));
+        let seated = self
+            .peers
+            .iter()
+            .filter_map(|(id, peer)| peer.seats.get(minion).map(|seat| (*id, peer, seat)));
         let newest = |(_, _, seat): &(MasterId, &Peer, &Seat)| seat.since;
         let heard = seated.clone().filter(|(_, peer, _)| is_heard(peer, now)).max_by_key(newest);
         if let Some((id, _, seat)) = heard {
@@ -397,8 +439,10 @@ impl Table {
         if let Some((id, _, seat)) = seated.max_by_key(newest) {
             return at(Presentness::Unknown, id, seat);
         }
-        // Attached to no master that was heard: it may be at one that was not, for as long as that one counts.
-        let hidden = |peer: &Peer| !is_heard(peer, now) && now.saturating_sub(peer.heard) < LOST_AFTER;
+        // Attached to no master that was heard: it may be at one that was not, for as long as that
+        // one counts.
+        let hidden =
+            |peer: &Peer| !is_heard(peer, now) && now.saturating_sub(peer.heard) < LOST_AFTER;
         let unknown = self.peers.values().any(hidden);
         let last = self.gone.get(minion);
         Whereabouts {
@@ -434,16 +478,22 @@ impl Table {
 
     /// Every minion with a seat on a master that answers.
     pub fn connected(&self, now: Duration) -> BTreeSet<MinionId> {
-        let peers = self.peers.values().filter(|peer| is_heard(peer, now)).flat_map(|peer| peer.seats.keys());
+        let peers = self
+            .peers
+            .values()
+            .filter(|peer| is_heard(peer, now))
+            .flat_map(|peer| peer.seats.keys());
         self.seats.keys().chain(peers).cloned().collect()
     }
 
-    /// The master that a minion works through, as far as reported: this one, or else the one with the newest session.
+    /// The master that a minion works through, as far as reported: this one, or else the one with
+    /// the newest session.
     fn holder(&self, minion: &MinionId) -> Option<MasterId> {
         if self.seats.contains_key(minion) {
             return Some(self.own);
         }
-        let seated = self.peers.iter().filter_map(|(id, peer)| Some((peer.seats.get(minion)?.since, *id)));
+        let seated =
+            self.peers.iter().filter_map(|(id, peer)| Some((peer.seats.get(minion)?.since, *id)));
         seated.max().map(|(_, id)| id)
     }
 
@@ -470,7 +520,8 @@ impl Table {
     }
 }
 
-/// Whether a round trip says something else than the one before: by a quarter and more, and by more than a machine's noise.
+/// Whether a round trip says something else than the one before: by a quarter and more, and by more
+/// than a machine's noise.
 fn is_other_round_trip(before_us: u64, now_us: u64) -> bool {
     let apart = before_us.abs_diff(now_us);
     apart >= ROUND_TRIP_NOISE_US && apart.saturating_mul(4) >= before_us

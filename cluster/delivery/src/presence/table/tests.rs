@@ -1,4 +1,5 @@
-//! Three tables that tell each other, with messages that arrive, get lost and come from another boot.
+//! Three tables that tell each other, with messages that arrive, get lost and come from another
+//! boot.
 
 use super::*;
 use Presentness::{Connected, Disconnected, Unknown};
@@ -63,7 +64,12 @@ fn tell(from: &mut Table, to: &mut Table, now: Duration) -> Change {
     change
 }
 
-fn check(table: &Table, name: &str, now: Duration, expect: (Presentness, Option<u64>, Option<u64>)) {
+fn check(
+    table: &Table,
+    name: &str,
+    now: Duration,
+    expect: (Presentness, Option<u64>, Option<u64>),
+) {
     let found = table.where_is(&minion(name), now);
     let expect = (expect.0, expect.1.map(MasterId), expect.2.map(at));
     assert_eq!((found.presence, found.master, found.since), expect, "{name}");
@@ -80,10 +86,16 @@ fn who_comes_and_goes_at_one_master_is_known_at_the_other() {
     one.attach(seat("b", 6));
     one.detach(&minion("a"), at(7));
     let update = one.poll_update(MasterId(2)).expect("a peer");
-    assert!(!update.whole && update.attached.len() == 1 && update.departed.len() == 1, "only what changed: {update:?}");
+    assert!(
+        !update.whole && update.attached.len() == 1 && update.departed.len() == 1,
+        "only what changed: {update:?}"
+    );
     let (heard, change) = two.handle_update(MasterId(1), update, SECOND);
     one.handle_heard(MasterId(2), Some(heard));
-    assert_eq!((new(&change), lost(&change)), (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")])));
+    assert_eq!(
+        (new(&change), lost(&change)),
+        (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")]))
+    );
     check(&two, "a", SECOND, (Disconnected, Some(1), Some(7)));
     assert_eq!(two.connected(SECOND), BTreeSet::from([minion("b")]));
 }
@@ -114,7 +126,10 @@ fn a_restarted_master_replaces_what_it_said_before() {
     again.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
     again.attach(seat("b", 9));
     let change = tell(&mut again, &mut two, 2 * SECOND);
-    assert_eq!((new(&change), lost(&change)), (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")])));
+    assert_eq!(
+        (new(&change), lost(&change)),
+        (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")]))
+    );
     // A receiver that restarted asks for everything, too.
     let mut fresh = Table::new(MasterId(2), 21);
     fresh.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
@@ -170,13 +185,23 @@ fn what_changes_within_a_moment_is_one_change() {
     for steps in [
         vec![("a", None, one), ("b", None, one), ("e", one, two)],
         vec![("c", None, one), ("a", one, None), ("d", one, None), ("f", one, None)],
-        vec![("d", None, one), ("c", one, None), ("f", None, two), ("e", two, one), ("b", one, two)],
+        vec![
+            ("d", None, one),
+            ("c", one, None),
+            ("f", None, two),
+            ("e", two, one),
+            ("b", one, two),
+        ],
     ] {
         let mut change = Change::default();
         steps.into_iter().for_each(|(name, from, to)| change.note(minion(name), from, to));
         all.amend(change);
     }
-    assert_eq!(all.new().collect::<Vec<_>>(), [(&minion("b"), MasterId(2))], "who came and left again did neither");
+    assert_eq!(
+        all.new().collect::<Vec<_>>(),
+        [(&minion("b"), MasterId(2))],
+        "who came and left again did neither"
+    );
     assert_eq!(lost(&all), BTreeSet::new(), "who left and came back did neither");
     assert_eq!(moved(&all), [(minion("f"), 1, 2)], "who left and came back elsewhere moved");
 }
@@ -200,9 +225,13 @@ fn a_round_trip_is_told_once_it_says_something_new_and_is_no_change() {
     one.attach(seat("a", 1));
     tell(&mut one, &mut two, SECOND);
     let round_trip = |table: &Table| table.where_is(&minion("a"), SECOND).round_trip_us;
-    for (measured, told, expect) in
-        [(400, true, 400), (1_900, false, 400), (30_000, true, 30_000), (33_000, false, 30_000), (20_000, true, 20_000)]
-    {
+    for (measured, told, expect) in [
+        (400, true, 400),
+        (1_900, false, 400),
+        (30_000, true, 30_000),
+        (33_000, false, 30_000),
+        (20_000, true, 20_000),
+    ] {
         one.note_round_trip(&minion("a"), measured);
         assert_eq!(!one.owing().is_empty(), told, "{measured} us");
         assert!(tell(&mut one, &mut two, SECOND).is_empty(), "no minion moved");

@@ -5,13 +5,15 @@
 //!   seat ─▶ who is new here ── poll_seated ──▶ every open job that they have not accepted, oldest first, in bounded rounds
 //! ```
 //!
-//! A copy of what the tables say, kept in step by effects and rebuilt from the tables when effects were missed, so that the
-//! sweep costs bitmaps and not table scans. Jobs that are over are not in it: what a round costs does not grow with them.
+//! A copy of what the tables say, kept in step by effects and rebuilt from the tables when effects
+//! were missed, so that the sweep costs bitmaps and not table scans. Jobs that are over are not in
+//! it: what a round costs does not grow with them.
 //!
-//! **Invariants.** A minion that has accepted or answered a job is never offered it again from here. A job whose time to
-//! live is over is not offered; it is forgotten only when the truth has settled it, because this master's estimate of the
-//! time may be wrong for a moment. A round looks at [`Round::jobs_max`] jobs and makes [`Round::offers_max`] offers at most;
-//! what is left over is due first in the next one.
+//! **Invariants.** A minion that has accepted or answered a job is never offered it again from
+//! here. A job whose time to live is over is not offered; it is forgotten only when the truth has
+//! settled it, because this master's estimate of the time may be wrong for a moment. A round looks
+//! at [`Round::jobs_max`] jobs and makes [`Round::offers_max`] offers at most; what is left over is
+//! due first in the next one.
 
 use roaring::RoaringBitmap;
 use saltern_wire::cast;
@@ -20,16 +22,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-/// How often the patience doubles at most: a minion that takes no offer is asked every sixteen seconds by default.
+/// How often the patience doubles at most: a minion that takes no offer is asked every sixteen
+/// seconds by default.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// If no minion settles for this fraction of the patience, the remaining ones are offered the job again.
+/// If no minion settles for this fraction of the patience, the remaining ones are offered the job
+/// again.
 const QUIET_SHARE: u32 = 2;
 
 /// For so many patiences a job is put off at most while minions settle it.
 const PUT_OFF_MAX: u32 = 3;
 
-/// Jobs offered to a minion at once when it comes: they fit its session's queue, and the rest follow in the next rounds.
+/// Jobs offered to a minion at once when it comes: they fit its session's queue, and the rest
+/// follow in the next rounds.
 const JOBS_AT_ONCE_MAX: usize = 128;
 
 /// An open job.
@@ -50,8 +55,9 @@ struct Open {
 }
 
 impl Open {
-    /// Until when the job is left alone because minions still settle it: a fleet that is busy with its answers is not helped by
-    /// being asked once more. Not for ever: one whose frame was lost waits meanwhile.
+    /// Until when the job is left alone because minions still settle it: a fleet that is busy with
+    /// its answers is not helped by being asked once more. Not for ever: one whose frame was lost
+    /// waits meanwhile.
     fn put_off(&self, round: &Round) -> Option<Duration> {
         let quiet_from = self.settled? + round.patience / QUIET_SHARE;
         let last = self.asked + round.patience.saturating_mul(PUT_OFF_MAX);
@@ -88,7 +94,8 @@ pub struct Round {
 }
 
 impl Round {
-    /// How long until a job is looked at again after so many rounds: twice as long each time, and up to a quarter more.
+    /// How long until a job is looked at again after so many rounds: twice as long each time, and
+    /// up to a quarter more.
     fn wait(&self, jid: JobId, rounds: u32) -> Duration {
         let base = self.patience.saturating_mul(1 << rounds.min(DOUBLINGS_MAX));
         let [.., low] = jid.to_bytes();
@@ -108,7 +115,8 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// A job was opened. Attached minions are offered it now or, failing that, at `due` (monotonic).
+    /// A job was opened. Attached minions are offered it now or, failing that, at `due`
+    /// (monotonic).
     pub fn open(
         &mut self,
         jid: JobId,
@@ -119,13 +127,23 @@ impl Ledger {
     ) {
         self.close(jid);
         if !waiting.is_empty() {
-            let open = Open { waiting, opened, expires, due, rounds: 0, from: 0, settled: None, asked: due };
+            let open = Open {
+                waiting,
+                opened,
+                expires,
+                due,
+                rounds: 0,
+                from: 0,
+                settled: None,
+                asked: due,
+            };
             self.jobs.insert(jid, open);
             self.agenda.insert((due, jid));
         }
     }
 
-    /// Minions whose turn in the job has come are offered it now; from now on they are among those who wait.
+    /// Minions whose turn in the job has come are offered it now; from now on they are among those
+    /// who wait.
     pub fn release(
         &mut self,
         jid: JobId,
@@ -134,10 +152,13 @@ impl Ledger {
         expires: LogicalTime,
         due: Duration,
     ) {
-        let Some(open) = self.jobs.get_mut(&jid) else { return self.open(jid, whom.clone(), opened, expires, due) };
+        let Some(open) = self.jobs.get_mut(&jid) else {
+            return self.open(jid, whom.clone(), opened, expires, due);
+        };
         open.waiting |= whom;
         self.agenda.remove(&(open.due, jid));
-        // When it was due last stays: turns may follow each other without end, and a minion that missed its offer waits meanwhile.
+        // When it was due last stays: turns may follow each other without end, and a minion that
+        // missed its offer waits meanwhile.
         (open.due, open.rounds) = (open.due.min(due), 0);
         self.agenda.insert((open.due, jid));
     }
@@ -160,12 +181,15 @@ impl Ledger {
         }
     }
 
-    /// Jobs that some of `attached` have left unaccepted for too long, the longest due first, with whom.
+    /// Jobs that some of `attached` have left unaccepted for too long, the longest due first, with
+    /// whom.
     pub fn poll_overdue(&mut self, attached: &RoaringBitmap, round: &Round) -> Vec<Due> {
         let mut due = Vec::new();
         let mut left = round.offers_max;
         for _ in 0..round.jobs_max {
-            let Some((at, jid)) = self.agenda.first().copied().filter(|(at, _)| *at <= round.now && left > 0) else {
+            let Some((at, jid)) =
+                self.agenda.first().copied().filter(|(at, _)| *at <= round.now && left > 0)
+            else {
                 break;
             };
             self.agenda.pop_first();
@@ -182,7 +206,8 @@ impl Ledger {
             }
             if whom.len() > left {
                 // The remaining minions stay due, and come first in the next round.
-                let taken: RoaringBitmap = whom.iter().take(cast::saturating::<usize>(left)).collect();
+                let taken: RoaringBitmap =
+                    whom.iter().take(cast::saturating::<usize>(left)).collect();
                 open.from = taken.max().map_or(0, |last| last.saturating_add(1));
                 open.due = at;
                 whom = taken;
@@ -208,7 +233,8 @@ impl Ledger {
         self.seated.entry(None).or_default().insert(ordinal.0);
     }
 
-    /// Jobs for those who came lately and are among `attached`, oldest first. Those who are nearly through go first.
+    /// Jobs for those who came lately and are among `attached`, oldest first. Those who are nearly
+    /// through go first.
     pub fn poll_seated(&mut self, attached: &RoaringBitmap, round: &Round) -> Vec<Due> {
         let mut due = Vec::new();
         let mut behind: BTreeMap<Option<JobId>, RoaringBitmap> = BTreeMap::new();
@@ -229,7 +255,11 @@ impl Ledger {
                     break;
                 }
                 (place, jobs) = (Some(*jid), jobs - 1);
-                let whom = if open.expires > round.time { &open.waiting & &group } else { RoaringBitmap::new() };
+                let whom = if open.expires > round.time {
+                    &open.waiting & &group
+                } else {
+                    RoaringBitmap::new()
+                };
                 if !whom.is_empty() {
                     (offers, given) = (offers.saturating_sub(whom.len()), given + 1);
                     due.push(Due { jid: *jid, opened: open.opened, whom });
@@ -274,7 +304,8 @@ pub enum Route {
 /// Targeted minions below which one frame to all is never worth it.
 const FANOUT_MIN: u64 = 16;
 
-/// One in so many attached minions has to be targeted for a frame to all: measured, sessions are cheaper below.
+/// One in so many attached minions has to be targeted for a frame to all: measured, sessions are
+/// cheaper below.
 const FANOUT_SHARE: u64 = 5;
 
 /// Chooses the route for a job that targets `targeted` of the `attached` accepted minions here.

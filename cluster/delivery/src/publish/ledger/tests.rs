@@ -44,7 +44,11 @@ fn a_job_is_offered_again_until_it_is_accepted_or_over() {
     assert_eq!(ledger.poll_overdue(&attached, &round(4)), [due(1, &[3])]);
     let over = Round { time: at(1000), ..round(99) };
     assert_eq!(ledger.poll_overdue(&attached, &over), [], "its time is over");
-    assert_eq!(ledger.poll_overdue(&attached, &round(199)), [due(1, &[3])], "the estimate was wrong");
+    assert_eq!(
+        ledger.poll_overdue(&attached, &round(199)),
+        [due(1, &[3])],
+        "the estimate was wrong"
+    );
     ledger.close(jid(1));
     assert!(ledger.is_empty() && ledger.agenda.is_empty());
 }
@@ -65,12 +69,19 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
             asked.push((now, due.whom.len()));
         }
     }
-    assert_eq!(asked[0], (SECOND * 7 / 2, 94), "a second after the last answer, and not at two seconds: {asked:?}");
+    assert_eq!(
+        asked[0],
+        (SECOND * 7 / 2, 94),
+        "a second after the last answer, and not at two seconds: {asked:?}"
+    );
     // Answers that drip for ever put it off three patiences, no more.
     ledger.open(jid(2), all.clone(), at(1), at(1000), 22 * SECOND);
     let first = (40..80_u32).map(|half| SECOND / 2 * half).find(|now| {
         ledger.settle(jid(2), Ordinal(u32::try_from(now.as_millis() / 500).expect("small")), *now);
-        ledger.poll_overdue(&all, &Round { now: *now, ..round(0) }).iter().any(|due| due.jid == jid(2))
+        ledger
+            .poll_overdue(&all, &Round { now: *now, ..round(0) })
+            .iter()
+            .any(|due| due.jid == jid(2))
     });
     assert_eq!(first, Some(28 * SECOND));
 }
@@ -80,7 +91,8 @@ fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
     let mut ledger = Ledger::default();
     let all: RoaringBitmap = (0..1_000).collect();
     ledger.open(jid(1), set(&[0]), at(1), at(1000), 2 * SECOND);
-    // A turn begins every second and settles half a second later; the offer of the first one was lost.
+    // A turn begins every second and settles half a second later; the offer of the first one was
+    // lost.
     let mut asked = Vec::new();
     for half in 2..60_u32 {
         let now = SECOND / 2 * half;
@@ -93,7 +105,11 @@ fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
         let dues = ledger.poll_overdue(&all, &Round { now, ..round(0) });
         asked.extend(dues.into_iter().filter(|due| due.whom.contains(0)).map(|_| now));
     }
-    assert_eq!(asked.first(), Some(&(8 * SECOND)), "three patiences after it was due, no later: {asked:?}");
+    assert_eq!(
+        asked.first(),
+        Some(&(8 * SECOND)),
+        "three patiences after it was due, no later: {asked:?}"
+    );
     assert!(asked.len() >= 3, "and again until it answers: {asked:?}");
 }
 
@@ -108,7 +124,8 @@ fn who_takes_no_offer_is_asked_less_and_less_often() {
 
 #[test]
 fn looks_are_spread_over_a_quarter_of_the_wait() {
-    let waits: BTreeSet<Duration> = (0..100).map(|random| Round { random, ..round(0) }.wait(jid(1), 1)).collect();
+    let waits: BTreeSet<Duration> =
+        (0..100).map(|random| Round { random, ..round(0) }.wait(jid(1), 1)).collect();
     assert!(waits.len() > 50, "{} different waits", waits.len());
     assert!(waits.iter().all(|wait| (4 * SECOND..5 * SECOND).contains(wait)), "{waits:?}");
 }
@@ -136,7 +153,10 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
         }
     }
     assert_eq!(rounds, 10);
-    assert!(offered.len() == 3 && offered.values().all(|whom| *whom == all), "no minion was left out");
+    assert!(
+        offered.len() == 3 && offered.values().all(|whom| *whom == all),
+        "no minion was left out"
+    );
 }
 
 #[test]
@@ -144,10 +164,17 @@ fn a_round_looks_at_a_bounded_number_of_jobs_and_in_turn_at_all() {
     let mut ledger = Ledger::default();
     for number in 1..=1_000 {
         // Only the last is for an attached minion.
-        ledger.open(jid(number), set(&[if number == 1_000 { 1 } else { 2 }]), at(1), at(1000), 2 * SECOND);
+        ledger.open(
+            jid(number),
+            set(&[if number == 1_000 { 1 } else { 2 }]),
+            at(1),
+            at(1000),
+            2 * SECOND,
+        );
     }
     let bounded = Round { jobs_max: 300, ..round(2) };
-    let found: Vec<usize> = (0..4).map(|_| ledger.poll_overdue(&set(&[1]), &bounded).len()).collect();
+    let found: Vec<usize> =
+        (0..4).map(|_| ledger.poll_overdue(&set(&[1]), &bounded).len()).collect();
     assert_eq!(found, [0, 0, 0, 1]);
 }
 
@@ -180,7 +207,8 @@ fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
         dues = ledger.poll_seated(&attached, &round(1));
         rounds += 1;
     }
-    let all: Vec<JobId> = (1..=500).filter(|number| number % 2 == 0 && *number != 4).map(jid).collect();
+    let all: Vec<JobId> =
+        (1..=500).filter(|number| number % 2 == 0 && *number != 4).map(jid).collect();
     assert_eq!(offers.keys().collect::<Vec<_>>(), [&7, &8]);
     assert!(offers.values().all(|jids| *jids == all), "each once, in order");
     assert!(rounds <= 4, "{rounds}");

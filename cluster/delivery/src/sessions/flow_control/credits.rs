@@ -1,8 +1,10 @@
-//! Which session may send how many bytes of returns, and which is next: the pure half of flow control.
+//! Which session may send how many bytes of returns, and which is next: the pure half of flow
+//! control.
 //!
-//! **Invariants.** What is given and not yet answered stays below [`Credits::new`]'s bound, as long as minions keep to what
-//! they are given. Requests are served in order of arrival, [`QUANTUM_BYTES`] at a time; a minion that wants more joins the end of the
-//! queue. Credit is freed when its session ends or when it is unused for [`UNUSED_MAX`].
+//! **Invariants.** What is given and not yet answered stays below [`Credits::new`]'s bound, as long
+//! as minions keep to what they are given. Requests are served in order of arrival,
+//! [`QUANTUM_BYTES`] at a time; a minion that wants more joins the end of the queue. Credit is
+//! freed when its session ends or when it is unused for [`UNUSED_MAX`].
 
 use crate::sessions::roster::SessionId;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
@@ -12,8 +14,8 @@ use std::time::Duration;
 /// What is given at once: what one call carries, and more than the largest part of a return.
 const QUANTUM_BYTES: u64 = SESSION_MESSAGE_BYTES_MAX as u64;
 
-/// How long what was given may stay unused before it is given to others: the time that a slow link takes for a quantum. Who
-/// uses it later finds the inbox's own bound.
+/// How long what was given may stay unused before it is given to others: the time that a slow link
+/// takes for a quantum. Who uses it later finds the inbox's own bound.
 const UNUSED_MAX: Duration = Duration::from_secs(5);
 
 /// What one session was given.
@@ -46,10 +48,17 @@ pub struct Credits {
 impl Credits {
     /// Starts with all of `bytes_max` available.
     pub fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, held: 0, accounts: BTreeMap::new(), queue: VecDeque::new(), unused: VecDeque::new() }
+        Self {
+            bytes_max,
+            held: 0,
+            accounts: BTreeMap::new(),
+            queue: VecDeque::new(),
+            unused: VecDeque::new(),
+        }
     }
 
-    /// The session wants to send so many bytes: what it was given before and has not used is free again.
+    /// The session wants to send so many bytes: what it was given before and has not used is free
+    /// again.
     pub fn want(&mut self, session: SessionId, bytes: u64) {
         let account = self.accounts.entry(session).or_default();
         self.held -= std::mem::take(&mut account.unused);
@@ -132,7 +141,9 @@ impl Credits {
             self.unused.pop_front_if(|(given, _)| now.saturating_sub(*given) >= UNUSED_MAX)
         {
             // It may have been given more since.
-            let Some(account) = self.accounts.get_mut(&session).filter(|account| account.given == given) else {
+            let Some(account) =
+                self.accounts.get_mut(&session).filter(|account| account.given == given)
+            else {
                 continue;
             };
             self.held -= std::mem::take(&mut account.unused);
@@ -141,7 +152,8 @@ impl Credits {
     }
 
     fn close_if_idle(&mut self, session: SessionId) {
-        let is_idle = |account: &Account| !account.queued && account.unused + account.under_way == 0;
+        let is_idle =
+            |account: &Account| !account.queued && account.unused + account.under_way == 0;
         if self.accounts.get(&session).is_some_and(is_idle) {
             self.accounts.remove(&session);
         }
@@ -192,7 +204,11 @@ mod tests {
         assert_eq!(credits.held(), MIB + 300);
         credits.settle(s(1), MIB);
         credits.want(s(2), 100);
-        assert_eq!(credits.poll(6 * SECOND, u64::MAX), [(s(2), 100)], "its unused 300 bytes are replaced");
+        assert_eq!(
+            credits.poll(6 * SECOND, u64::MAX),
+            [(s(2), 100)],
+            "its unused 300 bytes are replaced"
+        );
         assert_eq!(credits.held(), 100);
         credits.spend(s(2), 100);
         credits.settle(s(2), 100);
@@ -228,7 +244,9 @@ mod tests {
         let mut credits = Credits::new(5 * MIB);
         let mut state = 7_u64;
         let mut draw = |bound: u64| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) % bound
         };
         for step in 0..20_000_u64 {
@@ -241,12 +259,19 @@ mod tests {
                 3 if draw(20) == 0 => credits.end(session),
                 _ => {
                     let before = credits.held();
-                    let given: u64 =
-                        credits.poll(Duration::from_millis(step), u64::MAX).iter().map(|(_, given)| given).sum();
-                    assert!(given == 0 || credits.held() <= 5 * MIB, "{before} before, {given} more");
+                    let given: u64 = credits
+                        .poll(Duration::from_millis(step), u64::MAX)
+                        .iter()
+                        .map(|(_, given)| given)
+                        .sum();
+                    assert!(
+                        given == 0 || credits.held() <= 5 * MIB,
+                        "{before} before, {given} more"
+                    );
                 }
             }
-            let sum: u64 = credits.accounts.values().map(|account| account.unused + account.under_way).sum();
+            let sum: u64 =
+                credits.accounts.values().map(|account| account.unused + account.under_way).sum();
             assert_eq!(credits.held(), sum);
         }
     }

@@ -5,12 +5,14 @@
 //!                                   ▲───────────── answered, over, unused ─────────────────┘
 //! ```
 //!
-//! Returns that fit a session's window ([`RETURN_WINDOW_BYTES`]) come unasked and cost nothing here. Beyond it a fleet that
-//! comes back with full outboxes would send at once what its masters need minutes for, to be refused and sent again.
+//! Returns that fit a session's window ([`RETURN_WINDOW_BYTES`]) come unasked and cost nothing
+//! here. Beyond it a fleet that comes back with full outboxes would send at once what its masters
+//! need minutes for, to be refused and sent again.
 //!
-//! **Invariants.** A master reads at most [`CREDIT_BYTES_MAX`] beyond the windows at one time, of minions that keep to it; of
-//! those that do not, the inbox takes what it has room for. Nothing is given while no majority is in reach, or while the
-//! inbox is full: what would come could not be committed.
+//! **Invariants.** A master reads at most [`CREDIT_BYTES_MAX`] beyond the windows at one time, of
+//! minions that keep to it; of those that do not, the inbox takes what it has room for. Nothing is
+//! given while no majority is in reach, or while the inbox is full: what would come could not be
+//! committed.
 
 pub mod credits;
 
@@ -25,12 +27,13 @@ use saltern_wire::job::ReturnPart;
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::session::ToMinion;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Most bytes of returns that are given and not answered: half of what the inbox holds, and about what a second commits.
+/// Most bytes of returns that are given and not answered: half of what the inbox holds, and about
+/// what a second commits.
 const CREDIT_BYTES_MAX: u64 = ROOM_BYTES as u64 / 2;
 
 /// How often it is looked whether those who wait can be given something, when nothing else says so.
@@ -56,14 +59,20 @@ struct Accounts {
 impl Credit {
     /// Of a master with this inbox. [`Credit::run`] has to run beside it.
     pub fn new(replica: Arc<dyn Replica>, clock: Arc<dyn Clock>, inbox: Inbox) -> Self {
-        let accounts = Accounts { credits: Credits::new(CREDIT_BYTES_MAX), queues: BTreeMap::new() };
+        let accounts =
+            Accounts { credits: Credits::new(CREDIT_BYTES_MAX), queues: BTreeMap::new() };
         Self(Arc::new(Shared { replica, clock, inbox, accounts: Mutex::new(accounts) }))
     }
 
-    /// Gives what a quorum that came back, room in the inbox or unused credit allow, until `cancel`.
+    /// Gives what a quorum that came back, room in the inbox or unused credit allow, until
+    /// `cancel`.
     pub async fn run(self, cancel: CancellationToken) {
         loop {
-            let pause = if self.0.accounts.lock().credits.waiting() > 0 { LOOK_EVERY } else { period::IDLE };
+            let pause = if self.0.accounts.lock().credits.waiting() > 0 {
+                LOOK_EVERY
+            } else {
+                period::IDLE
+            };
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => return,
@@ -116,13 +125,16 @@ impl Credit {
     fn give(&self) {
         let given: Vec<(SendQueue, u64)> = {
             let mut accounts = self.0.accounts.lock();
-            // Without a majority they wait, and so they do while the log takes less than comes. What was given and is not
-            // here yet needs its room as well.
+            // Without a majority they wait, and so they do while the log takes less than comes.
+            // What was given and is not here yet needs its room as well.
             let fresh = accounts.credits.waiting() > 0 && self.0.replica.quorum().fresh;
             let free = ROOM_BYTES.saturating_sub(self.0.inbox.held_bytes()) as u64;
             let room = if fresh { (free / 2).saturating_sub(accounts.credits.held()) } else { 0 };
             let given = accounts.credits.poll(self.0.clock.monotonic(), room);
-            given.into_iter().filter_map(|(session, bytes)| Some((accounts.queues.remove(&session)?, bytes))).collect()
+            given
+                .into_iter()
+                .filter_map(|(session, bytes)| Some((accounts.queues.remove(&session)?, bytes)))
+                .collect()
         };
         for (send_queue, bytes) in given {
             send_queue.push(Arc::new(ToMinion::Credit { bytes }));
@@ -147,7 +159,8 @@ impl ReturnWindow {
     /// Counts a call with these parts until what comes of this is dropped.
     pub fn charge(&self, parts: &[ReturnPart]) -> InFlight {
         let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
-        // Only the session's reader adds to its window, so the count cannot grow between the check and the addition.
+        // Only the session's reader adds to its window, so the count cannot grow between the check
+        // and the addition.
         if self.used.load(Ordering::Relaxed) + bytes <= RETURN_WINDOW_BYTES {
             self.used.fetch_add(bytes, Ordering::Relaxed);
             return InFlight { bytes, window: Some(Arc::clone(&self.used)), credit: None };

@@ -1,4 +1,5 @@
-//! The queue of minions that want to attach: a token bucket with reservations. Pure: time, rate and random bytes are arguments.
+//! The queue of minions that want to attach: a token bucket with reservations. Pure: time, rate and
+//! random bytes are arguments.
 //!
 //! ```text
 //!   newcomer ─▶ a token that is not yet reserved? ─ yes ─▶ enters
@@ -9,14 +10,17 @@
 //!   at its slot ─▶ enters, before every newcomer
 //! ```
 //!
-//! **Invariants.** Between any two moments no more enter than the burst and what the rate gives. Places are given in the order
-//! of arrival, spaced by the rate. A place that is due reserves a token for [`RESERVED`], so a punctual minion is never overtaken by a
-//! later one. An unclaimed token goes to the next minion that asks, so an unused place costs the fleet only its turn. A ticket is
-//! valid once, until [`GRACE`] after its slot; an unknown ticket is ignored. Memory is bounded by [`PLACES_MAX`].
+//! **Invariants.** Between any two moments no more enter than the burst and what the rate gives.
+//! Places are given in the order of arrival, spaced by the rate. A place that is due reserves a
+//! token for [`RESERVED`], so a punctual minion is never overtaken by a later one. An unclaimed
+//! token goes to the next minion that asks, so an unused place costs the fleet only its turn. A
+//! ticket is valid once, until [`GRACE`] after its slot; an unknown ticket is ignored. Memory is
+//! bounded by [`PLACES_MAX`].
 //!
-//! One source may hold no more places than are left free for others. One that wastes what it gets (places run out unused,
-//! handshakes fail) holds only a few more places than it used recently: a peer that hoards slots does not
-//! keep the fleet waiting, and a fleet behind one address, which wastes some in every storm, is not throttled by it.
+//! One source may hold no more places than are left free for others. One that wastes what it gets
+//! (places run out unused, handshakes fail) holds only a few more places than it used recently: a
+//! peer that hoards slots does not keep the fleet waiting, and a fleet behind one address, which
+//! wastes some in every storm, is not throttled by it.
 
 use saltern_wire::cast;
 use saltern_wire::handshake::slot::{SLOT_WAIT_MS_MAX, Slot, Ticket};
@@ -29,7 +33,8 @@ const PLACES_MAX: usize = 20_000;
 /// How long a token is kept for a minion whose slot has come: a lost packet, a busy machine.
 const RESERVED: Duration = Duration::from_millis(500);
 
-/// How late a minion may come and still show its ticket. No token is kept for it that long; it enters with the next.
+/// How late a minion may come and still show its ticket. No token is kept for it that long; it
+/// enters with the next.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Who comes so much too early is let in: clocks tick in milliseconds.
@@ -41,8 +46,9 @@ const WAIT_MAX: Duration = Duration::from_secs(45);
 /// When a minion without a place comes again: once the queue is half as long.
 const FULL_WAIT: Duration = Duration::from_secs(20);
 
-/// Places that a source may waste before it is trusted less; and four more for each that it used, because a source with a fleet
-/// behind it loses some in every storm: its minions may hold a place at every master and come to one.
+/// Places that a source may waste before it is trusted less; and four more for each that it used,
+/// because a source with a fleet behind it loses some in every storm: its minions may hold a place
+/// at every master and come to one.
 const WASTE_MAX: u32 = 32;
 const WASTE_PER_USE: u32 = 4;
 
@@ -53,8 +59,8 @@ const WASTEFUL_WAIT: Duration = Duration::from_secs(1);
 const WASTEFUL_PLACES_MAX: usize = 8;
 const WASTEFUL_PLACES_PER_USE: usize = 4;
 
-/// Sources that are remembered for what they wasted alone: the fleet's own need none, and who has thousands of addresses is
-/// kept out by other limits.
+/// Sources that are remembered for what they wasted alone: the fleet's own need none, and who has
+/// thousands of addresses is kept out by other limits.
 const SOURCES_MAX: usize = 4096;
 
 /// How often what sources wasted counts for half.
@@ -175,7 +181,13 @@ impl Slots {
     }
 
     /// A minion from `source` wants to attach. `secret` is for the ticket, if it gets one.
-    pub fn arrive(&mut self, source: &str, ticket: Option<Ticket>, secret: [u8; 16], now: Duration) -> Verdict {
+    pub fn arrive(
+        &mut self,
+        source: &str,
+        ticket: Option<Ticket>,
+        secret: [u8; 16],
+        now: Duration,
+    ) -> Verdict {
         self.poll(now);
         match ticket.filter(|ticket| self.knows(ticket)) {
             Some(ticket) => self.come_back(ticket, now),
@@ -190,7 +202,9 @@ impl Slots {
             Some(known) if served => known.used = known.used.saturating_add(1),
             Some(known) => known.wasted = known.wasted.saturating_add(1),
             None if served || full => {}
-            None => drop(self.sources.insert(source.to_owned(), Source { wasted: 1, ..Source::default() })),
+            None => drop(
+                self.sources.insert(source.to_owned(), Source { wasted: 1, ..Source::default() }),
+            ),
         }
     }
 
@@ -257,7 +271,8 @@ impl Slots {
             return Verdict::Wait(slot(at.saturating_sub(now), Some(ticket)));
         }
         if self.tokens < 1.0 {
-            // Many came late together, or the rate fell: one after the other, each behind the one that was told before.
+            // Many came late together, or the rate fell: one after the other, each behind the one
+            // that was told before.
             let missing = Duration::from_secs_f64((1.0 - self.tokens) / self.rate);
             let at = (now + missing).max(self.again + Duration::from_secs_f64(1.0 / self.rate));
             self.again = at;
@@ -287,7 +302,8 @@ impl Slots {
         let wait = if is_wasteful { wait.max(WASTEFUL_WAIT) } else { wait };
         let free = PLACES_MAX.saturating_sub(self.places.len());
         let used = known.map_or(0, |source| cast::saturating::<usize>(source.used));
-        let earned = WASTEFUL_PLACES_MAX.saturating_add(used.saturating_mul(WASTEFUL_PLACES_PER_USE));
+        let earned =
+            WASTEFUL_PLACES_MAX.saturating_add(used.saturating_mul(WASTEFUL_PLACES_PER_USE));
         let held_max = if is_wasteful { free.min(earned) } else { free };
         // Behind the one who came last; what a wasteful source is made to wait is for itself alone.
         let at = (now + wait).max(if is_wasteful { now } else { self.last.max(self.again) + step });

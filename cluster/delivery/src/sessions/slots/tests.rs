@@ -15,8 +15,8 @@ fn millis(slot: Slot) -> Duration {
     Duration::from_millis(slot.wait_ms.into())
 }
 
-/// A fleet that does as it is told: arrives at these times, comes back at its slots. Gives when each entered, in the order of
-/// arrival, with how often it came.
+/// A fleet that does as it is told: arrives at these times, comes back at its slots. Gives when
+/// each entered, in the order of arrival, with how often it came.
 fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
     let mut due: BTreeSet<(Duration, usize)> = arrivals.iter().copied().zip(0..).collect();
     let mut tickets = vec![None; arrivals.len()];
@@ -26,7 +26,12 @@ fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
         steps += 1;
         assert!(steps < arrivals.len() * 50 + 1000, "the queue is stuck");
         entered[who].1 += 1;
-        match slots.arrive(&format!("10.0.{}.{}", who / 250, who % 250), tickets[who], secret(steps as u64), now) {
+        match slots.arrive(
+            &format!("10.0.{}.{}", who / 250, who % 250),
+            tickets[who],
+            secret(steps as u64),
+            now,
+        ) {
             Verdict::Enter => entered[who].0 = now,
             Verdict::Wait(slot) | Verdict::Refuse(slot) => {
                 tickets[who] = slot.ticket;
@@ -45,7 +50,11 @@ fn within_the_rate(entered: &[(Duration, u32)], rate: f64, burst: f64) {
         for (to, end) in times.iter().enumerate().skip(from) {
             let allowed = burst + rate * end.saturating_sub(*begin).as_secs_f64() + 1e-6;
             let found = to - from + 1;
-            assert!(found as f64 <= allowed, "{found} within {:?}, {allowed} are allowed", *end - *begin);
+            assert!(
+                found as f64 <= allowed,
+                "{found} within {:?}, {allowed} are allowed",
+                *end - *begin
+            );
         }
     }
 }
@@ -57,7 +66,10 @@ fn two_thousand_in_the_same_second_get_slots_and_enter_in_their_order() {
     let entered = live(&mut slots, &arrivals);
     within_the_rate(&entered, 1000.0, 200.0);
     assert!(entered.iter().all(|(_, came)| *came <= 2), "once to ask, once to enter");
-    assert!(entered.windows(2).all(|pair| pair[0].0 <= pair[1].0 + EARLY), "in the order in which they came");
+    assert!(
+        entered.windows(2).all(|pair| pair[0].0 <= pair[1].0 + EARLY),
+        "in the order in which they came"
+    );
     let last = entered.iter().map(|(at, _)| *at).max().expect("some");
     assert!(last <= Duration::from_millis(1_810), "{last:?}: no time is lost");
     let counts = slots.counts();
@@ -77,7 +89,9 @@ fn a_small_fleet_meets_no_queue() {
 fn who_comes_at_its_slot_goes_before_all_newcomers() {
     let mut slots = Slots::new(10.0, 1.0, Duration::ZERO);
     assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), Verdict::Enter);
-    let Verdict::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else { panic!("a slot") };
+    let Verdict::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
+        panic!("a slot")
+    };
     assert_eq!(slot.wait_ms, 100);
     // Newcomers try all the time, just before it and just when it is due.
     for at in [10, 50, 99, 100, 100] {
@@ -86,15 +100,22 @@ fn who_comes_at_its_slot_goes_before_all_newcomers() {
     }
     let late = Duration::from_millis(130);
     assert_eq!(slots.arrive("a", slot.ticket, secret(3), late), Verdict::Enter);
-    assert!(matches!(slots.arrive("a", slot.ticket, secret(4), late), Verdict::Wait(_)), "a ticket is good once");
+    assert!(
+        matches!(slots.arrive("a", slot.ticket, secret(4), late), Verdict::Wait(_)),
+        "a ticket is good once"
+    );
 }
 
 #[test]
 fn who_comes_too_early_is_sent_back_to_the_same_slot() {
     let mut slots = Slots::new(1.0, 1.0, Duration::ZERO);
     assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), Verdict::Enter);
-    let Verdict::Wait(first) = slots.arrive("a", None, secret(2), Duration::ZERO) else { panic!("a slot") };
-    let Verdict::Wait(again) = slots.arrive("a", first.ticket, secret(3), Duration::from_millis(400)) else {
+    let Verdict::Wait(first) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
+        panic!("a slot")
+    };
+    let Verdict::Wait(again) =
+        slots.arrive("a", first.ticket, secret(3), Duration::from_millis(400))
+    else {
         panic!("too early")
     };
     assert_eq!((again.wait_ms, again.ticket), (600, first.ticket));
@@ -105,7 +126,9 @@ fn who_comes_too_early_is_sent_back_to_the_same_slot() {
 fn a_guessed_or_stolen_ticket_gains_nothing() {
     let mut slots = Slots::new(10.0, 1.0, Duration::ZERO);
     assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), Verdict::Enter);
-    let Verdict::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else { panic!("a slot") };
+    let Verdict::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
+        panic!("a slot")
+    };
     let held = slot.ticket.expect("a ticket");
     let due = Duration::from_millis(100);
     for guess in [
@@ -118,7 +141,8 @@ fn a_guessed_or_stolen_ticket_gains_nothing() {
         assert!(slot.wait_ms >= 100, "last in the queue: {slot:?}");
     }
     assert_eq!(slots.arrive("a", Some(held), secret(4), due), Verdict::Enter);
-    // One who saw it on the wire and comes first opens one handshake, and so the owner is a newcomer: no more enter than otherwise.
+    // One who saw it on the wire and comes first opens one handshake, and so the owner is a
+    // newcomer: no more enter than otherwise.
     assert_eq!(slots.counts().taken, 1);
 }
 
@@ -132,17 +156,20 @@ fn unclaimed_places_are_released() {
     slots.poll(Duration::from_millis(1_900) + GRACE * 2);
     assert_eq!((slots.waiting(), slots.counts().expired), (0, 190));
     let now = SECOND * 30;
-    let entered = (0..20).filter(|_| slots.arrive("new", None, secret(0), now) == Verdict::Enter).count();
+    let entered =
+        (0..20).filter(|_| slots.arrive("new", None, secret(0), now) == Verdict::Enter).count();
     assert_eq!(entered, 10, "the burst, not what was never used");
 }
 
 #[test]
 fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_full_rate() {
-    // Every minion holds places at three masters and comes to one of them: two of three places here are wasted.
+    // Every minion holds places at three masters and comes to one of them: two of three places here
+    // are wasted.
     let rate = 500.0;
     let fleet = 3_000_usize;
     let mut slots = Slots::new(rate, 128.0, Duration::ZERO);
-    let mut due: BTreeSet<(Duration, usize)> = (0..fleet).map(|who| (Duration::from_micros(who as u64), who)).collect();
+    let mut due: BTreeSet<(Duration, usize)> =
+        (0..fleet).map(|who| (Duration::from_micros(who as u64), who)).collect();
     let mut tickets = vec![None; fleet];
     let mut came = 0;
     let mut last = Duration::ZERO;
@@ -164,7 +191,10 @@ fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_ful
         }
     }
     assert!(came >= fleet / 3, "{came}");
-    assert!(last < SECOND * 8, "{last:?}: 3,000 places at {rate} a second, however few of them are used");
+    assert!(
+        last < SECOND * 8,
+        "{last:?}: 3,000 places at {rate} a second, however few of them are used"
+    );
 }
 
 #[test]
@@ -172,7 +202,8 @@ fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
     let mut slots = Slots::new(1000.0, 500.0, Duration::ZERO);
     let mut now = Duration::ZERO;
     let mut worst = Duration::ZERO;
-    // Two thousand a second from one address, which never come back and say nothing once inside; one of the fleet every tenth of a second.
+    // Two thousand a second from one address, which never come back and say nothing once inside;
+    // one of the fleet every tenth of a second.
     for step in 0..60_000_u64 {
         now = Duration::from_millis(step);
         for _ in 0..2 {
@@ -182,7 +213,8 @@ fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
         }
         if step > 1_000
             && step.is_multiple_of(100)
-            && let Verdict::Wait(slot) = slots.arrive(&format!("10.1.0.{}", step % 250), None, secret(step), now)
+            && let Verdict::Wait(slot) =
+                slots.arrive(&format!("10.1.0.{}", step % 250), None, secret(step), now)
         {
             worst = worst.max(millis(slot));
         }
@@ -209,8 +241,11 @@ fn one_source_leaves_places_to_others() {
 #[test]
 fn a_queue_that_is_too_long_is_joined_later() {
     let mut slots = Slots::new(10.0, 1.0, Duration::ZERO);
-    let mut verdicts = (0..1000).map(|number| slots.arrive("a", None, secret(number), Duration::ZERO));
-    assert!(verdicts.any(|verdict| verdict == Verdict::Wait(Slot { wait_ms: 20_000, ticket: None })));
+    let mut verdicts =
+        (0..1000).map(|number| slots.arrive("a", None, secret(number), Duration::ZERO));
+    assert!(
+        verdicts.any(|verdict| verdict == Verdict::Wait(Slot { wait_ms: 20_000, ticket: None }))
+    );
     assert!(slots.waiting() <= 451, "{}: 45 s at 10 a second", slots.waiting());
 }
 

@@ -1,4 +1,5 @@
-//! What is lost on the way is made good, and minions that are away get what is still theirs when they come back.
+//! What is lost on the way is made good, and minions that are away get what is still theirs when
+//! they come back.
 
 use super::jobs::{give_back, is_offer};
 use super::*;
@@ -48,7 +49,10 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
     assert_eq!(state.tables().job(&jid).expect("readable").expect("held").answered.len(), 40);
     scene.masters[0].lossy.store(false, Ordering::Relaxed);
     let (minion, subscriber) = &mut minions[7];
-    assert!(minion.quiet(Duration::from_secs(15), is_offer).await, "what was answered is not offered any more");
+    assert!(
+        minion.quiet(Duration::from_secs(15), is_offer).await,
+        "what was answered is not offered any more"
+    );
     let next = tokio::time::timeout(Duration::from_secs(1), subscriber.recv()).await;
     assert!(!matches!(next, Ok(Ok(Broadcast::Job(_)))), "the lost frame never came");
 }
@@ -78,7 +82,8 @@ async fn who_was_off_for_an_hour_gets_its_queued_job_once_whichever_master_it_co
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_deleted_gets_nothing() {
+async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_deleted_gets_nothing()
+{
     let scene = Scene::new(1).await;
     for name in ["gone", "late"] {
         drop(scene.join(0, name).await);
@@ -103,7 +108,10 @@ async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_del
     assert!(late.quiet(Duration::from_secs(15), is_offer).await, "its time is over");
     // The same machine under the same key, accepted anew: a new minion, which no job targets.
     let (mut again, _) = scene.join(0, "gone").await;
-    assert!(again.quiet(Duration::from_secs(15), is_offer).await, "the job was for the one that was deleted");
+    assert!(
+        again.quiet(Duration::from_secs(15), is_offer).await,
+        "the job was for the one that was deleted"
+    );
     let next = scene.submit(0, "gone", 60_000).await;
     assert_eq!(again.offered().await.job.peek().expect("readable").jid, next);
 }
@@ -157,7 +165,11 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
     // Unused credit would go to the others, if anything could be committed.
     scene.masters[0].consensus.set_quorum(false, Duration::from_secs(1));
     for place in &waiting[1..] {
-        assert_eq!(minions[place - 1].credit(Duration::from_secs(1)).await, None, "there is no majority");
+        assert_eq!(
+            minions[place - 1].credit(Duration::from_secs(1)).await,
+            None,
+            "there is no majority"
+        );
     }
     scene.masters[0].consensus.set_quorum(true, Duration::ZERO);
     for place in &waiting[1..] {
@@ -174,12 +186,15 @@ async fn who_sends_what_it_was_given_gets_more_when_it_is_committed() {
     let jid = scene.submit(0, "*", 60_000).await;
     let value = saltern_wire::Value::String("x".repeat(600_000));
     let kind = saltern_wire::job::OutcomeKind::Finished;
-    let outcome = saltern_wire::job::Outcome { kind, success: true, retcode: 0, value, duration_ms: 1 };
+    let outcome =
+        saltern_wire::job::Outcome { kind, success: true, retcode: 0, value, duration_ms: 1 };
     let parts = saltern_wire::job::ReturnPart::split(jid, &outcome).expect("below the limit");
     let bytes = 600_000 + 3 * 128 + 1000;
     minion.tell(ToMaster::Want { bytes }).await;
     assert_eq!(minion.credit(MINUTE).await, Some(bytes));
-    let Ok(Answer::Recorded(verdicts)) = minion.call(Call::Return(parts)).await.1 else { panic!("recorded") };
+    let Ok(Answer::Recorded(verdicts)) = minion.call(Call::Return(parts)).await.1 else {
+        panic!("recorded")
+    };
     assert_eq!(verdicts.last(), Some(&Recorded::Committed));
     let figures = || scene.masters[0].sessions.credit().figures();
     assert!(figures().0 < 1_000, "what is answered is free again: {:?}", figures());

@@ -1,4 +1,5 @@
-//! Minions and strangers that ask too much, or for what is not theirs: refused, counted and named, and no other minion suffers.
+//! Minions and strangers that ask too much, or for what is not theirs: refused, counted and named,
+//! and no other minion suffers.
 
 use super::*;
 use saltern_consensus::admission::rejections::Reason;
@@ -66,7 +67,9 @@ async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
     for _ in 0..60 {
         let mut minion = scene.attach(0, "fast").await;
         let first = minion.next().await.expect("a first word");
-        refused += u64::from(matches!(first, ToMinion::Bye { reason, .. } if reason.contains("too often")));
+        refused += u64::from(
+            matches!(first, ToMinion::Bye { reason, .. } if reason.contains("too often")),
+        );
     }
     assert!((20..=40).contains(&refused), "{refused} of 60");
     assert_eq!(master.rejections.refused(Reason::AttachRate), refused);
@@ -99,7 +102,8 @@ async fn mine_reports_have_a_rate_of_their_own() {
     assert_eq!(calm.call(Call::MineReport(vec![report(1)])).await.1, Ok(Answer::Done));
 }
 
-/// No message says whose it is: a minion that answers for another one answers for itself, and is not asked.
+/// No message says whose it is: a minion that answers for another one answers for itself, and is
+/// not asked.
 #[tokio::test(start_paused = true)]
 async fn a_return_under_anothers_name_is_not_recorded() {
     let scene = Scene::new(1).await;
@@ -107,7 +111,8 @@ async fn a_return_under_anothers_name_is_not_recorded() {
     let (mut liar, _) = scene.join(0, "liar").await;
     let jid = scene.submit(0, "victim", 60_000).await;
     let value = Value::String("forged".into());
-    let outcome = Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
+    let outcome =
+        Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
     let parts = ReturnPart::split(jid, &outcome).expect("a small outcome");
     let (_, recorded) = liar.call(Call::Return(parts)).await;
     assert_eq!(recorded, Ok(Answer::Recorded(vec![Recorded::Untargeted])));
@@ -129,12 +134,17 @@ async fn a_call_without_time_is_refused_and_not_unknown() {
     minion.session.sender.send(&call).await.expect("it listens");
     let answer = minion
         .until(|message| match message {
-            ToMinion::Reply { sequence: answered, result, .. } if answered == sequence => Some(result),
+            ToMinion::Reply { sequence: answered, result, .. } if answered == sequence => {
+                Some(result)
+            }
             _ => None,
         })
         .await;
     assert!(matches!(answer, Err(CallError::Busy { .. })), "{answer:?}");
     let held = scene.masters[0].consensus.replica();
     assert!(held.tables().job(&jid).expect("readable").expect("held").accepted.is_empty());
-    assert_eq!(scene.masters[0].rejections.expired(saltern_consensus::admission::rejections::Queue::Inbox), 1);
+    assert_eq!(
+        scene.masters[0].rejections.expired(saltern_consensus::admission::rejections::Queue::Inbox),
+        1
+    );
 }

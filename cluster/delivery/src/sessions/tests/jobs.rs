@@ -1,4 +1,5 @@
-//! Jobs: taken at one master, published by all, offered until they are accepted, returned through any.
+//! Jobs: taken at one master, published by all, offered until they are accepted, returned through
+//! any.
 
 use super::*;
 use futures::StreamExt;
@@ -8,7 +9,13 @@ use saltern_wire::fanout::Broadcast;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, Recorded, ReturnPart};
 
 fn outcome() -> Outcome {
-    Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value: Value::Bool(true), duration_ms: 3 }
+    Outcome {
+        kind: OutcomeKind::Finished,
+        success: true,
+        retcode: 0,
+        value: Value::Bool(true),
+        duration_ms: 3,
+    }
 }
 
 pub(super) async fn give_back(minion: &mut Minion, jid: JobId) -> Recorded {
@@ -33,9 +40,16 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
     let following = scene.masters[2].watch.job(jid).expect("readable").expect("open");
     for minion in &mut minions {
         let offer = minion.offered().await;
-        let job = offer.job.verify(&master_key(2).public_key()).expect("signed by the master that took it");
+        let job = offer
+            .job
+            .verify(&master_key(2).public_key())
+            .expect("signed by the master that took it");
         assert_eq!((job.jid, job.function.as_str(), job.generation), (jid, "test.ping", 1));
-        assert!(offer.remaining_ms <= 60_000 && offer.remaining_ms > 50_000, "{}", offer.remaining_ms);
+        assert!(
+            offer.remaining_ms <= 60_000 && offer.remaining_ms > 50_000,
+            "{}",
+            offer.remaining_ms
+        );
         let (revision, answer) = minion.call(Call::Accept(vec![jid])).await;
         assert_eq!(answer, Ok(Answer::Done));
         assert!(revision > LogIndex(0));
@@ -53,7 +67,8 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
         })
         .collect();
     assert_eq!(names, ["web-0 by m1", "web-1 by m2", "web-2 by m3", "done"]);
-    let late: Vec<JobEvent> = scene.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
+    let late: Vec<JobEvent> =
+        scene.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
     assert_eq!(late.len(), 4, "who comes late hears the same");
     let view = crate::watch::job_view(
         scene.masters[0].consensus.replica().tables(),
@@ -62,7 +77,10 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
         &crate::watch::Returns::All(1 << 20),
     );
     let view = view.expect("readable").expect("held");
-    assert_eq!((view.summary.state, view.returns.len(), view.missing.len()), (JobState::Done, 3, 0));
+    assert_eq!(
+        (view.summary.state, view.returns.len(), view.missing.len()),
+        (JobState::Done, 3, 0)
+    );
     assert_eq!(view.master, "m2");
 }
 
@@ -107,7 +125,10 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
     drop(first);
     let mut second = Minion::attach(&scene.network, 0, "web-1", key_of("web-1"), 2).await;
     second.granted().await;
-    assert!(second.quiet(Duration::from_secs(10), is_offer).await, "its predecessor may have run it");
+    assert!(
+        second.quiet(Duration::from_secs(10), is_offer).await,
+        "its predecessor may have run it"
+    );
     let master = &scene.masters[0];
     let view = crate::watch::job_view(
         master.consensus.replica().tables(),
@@ -161,16 +182,35 @@ async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
 async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused() {
     let scene = Scene::new(2).await;
     let request = RequestId::from_bytes([200; 16]);
-    let none = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect_err("no minions yet");
-    assert_eq!((none.code, none.message.as_str()), (saltern_wire::api::ApiErrorCode::NoMatch, crate::submit::NO_MATCH));
+    let none = scene.masters[0]
+        .jobs
+        .submit(submission("*", None), "root", request)
+        .await
+        .expect_err("no minions yet");
+    assert_eq!(
+        (none.code, none.message.as_str()),
+        (saltern_wire::api::ApiErrorCode::NoMatch, crate::submit::NO_MATCH)
+    );
     scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
-    let first = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect("one is there");
+    let first = scene.masters[0]
+        .jobs
+        .submit(submission("*", None), "root", request)
+        .await
+        .expect("one is there");
     assert_eq!(first.0.targeted, [id("web-1")]);
     scene.masters[0].consensus.enrol(&id("web-2"), &key_of("web-2"));
-    let again = scene.masters[1].jobs.submit(submission("*", None), "root", request).await.expect("a retry");
+    let again = scene.masters[1]
+        .jobs
+        .submit(submission("*", None), "root", request)
+        .await
+        .expect("a retry");
     assert_eq!(again.0, first.0, "at another master, with another fleet");
     let other = RequestId::from_bytes([201; 16]);
-    let second = scene.masters[1].jobs.submit(submission("*", None), "root", other).await.expect("a new one");
+    let second = scene.masters[1]
+        .jobs
+        .submit(submission("*", None), "root", other)
+        .await
+        .expect("a new one");
     assert!(second.0.jid != first.0.jid && second.0.targeted.len() == 2);
     assert_eq!(scene.masters[0].consensus.replica().tables().open_jobs().len(), 2);
 }
@@ -186,11 +226,17 @@ async fn mine_values_reported_here_are_read_there() {
         stamp: saltern_wire::mine::MineStamp { incarnation: 1, counter: 1 },
     };
     giver.call(Call::MineReport(vec![report])).await.1.expect("reported");
-    let get = |glob: &str| Call::MineGet { target: Target::glob(glob), function: "network.ip_addrs".into() };
+    let get = |glob: &str| Call::MineGet {
+        target: Target::glob(glob),
+        function: "network.ip_addrs".into(),
+    };
     let (_, answer) = reader.call(get("db-*")).await;
     let Ok(Answer::Mine(entries)) = answer else { panic!("mine values, not {answer:?}") };
     assert_eq!(
-        entries.iter().map(|entry| (entry.minion.as_str(), entry.value.clone())).collect::<Vec<_>>(),
+        entries
+            .iter()
+            .map(|entry| (entry.minion.as_str(), entry.value.clone()))
+            .collect::<Vec<_>>(),
         [("db-1", Value::from("10.0.0.1"))]
     );
     assert_eq!(reader.call(get("none-*")).await.1, Ok(Answer::Mine(Vec::new())));

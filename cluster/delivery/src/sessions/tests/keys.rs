@@ -22,22 +22,37 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     let scene = Scene::new(2).await;
     let mut minion = scene.attach(0, "web-1").await;
     assert_eq!(minion.key_status().await, KeyStatus::Pending);
-    let record = scene.masters[1].consensus.replica().tables().key(&id("web-1")).expect("submitted");
-    assert_eq!((record.state, record.public_key), (KeyState::Pending, key_of("web-1").public_key()));
+    let record =
+        scene.masters[1].consensus.replica().tables().key(&id("web-1")).expect("submitted");
+    assert_eq!(
+        (record.state, record.public_key),
+        (KeyState::Pending, key_of("web-1").public_key())
+    );
     assert!(minion.ping().await, "it may ping");
-    assert_eq!(minion.call(Call::Facts(saltern_wire::Map::new())).await.1, Err(CallError::NotAccepted));
+    assert_eq!(
+        minion.call(Call::Facts(saltern_wire::Map::new())).await.1,
+        Err(CallError::NotAccepted)
+    );
     assert_eq!(scene.presence_of("web-1")[0].1, None, "who waits is not shown");
 
     scene.masters[1].consensus.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
-    let KeyStatus::Accepted { ordinal } = minion.key_status().await else { panic!("it is accepted") };
-    assert_eq!(scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")), Some(ordinal));
-    let Some(ToMinion::MasterList(master_list)) = minion.next().await else { panic!("the master list comes first") };
+    let KeyStatus::Accepted { ordinal } = minion.key_status().await else {
+        panic!("it is accepted")
+    };
+    assert_eq!(
+        scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")),
+        Some(ordinal)
+    );
+    let Some(ToMinion::MasterList(master_list)) = minion.next().await else {
+        panic!("the master list comes first")
+    };
     assert_eq!(master_list.verify(&ca().public_key()).expect("signed by the CA").masters.len(), 2);
     let grant = minion.granted().await;
     assert_eq!(grant.address, Address::new("m1", 4505));
     scene.subscribe(0, "web-1", &grant).await;
     let here = (Presentness::Connected, Some(MasterId(1)));
-    eventually("both masters know where it is", || scene.presence_of("web-1") == [here, here]).await;
+    eventually("both masters know where it is", || scene.presence_of("web-1") == [here, here])
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -51,7 +66,9 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
     scene.masters[1].consensus.decide(delete, &id("gone"), &key_of("gone")).expect("deleted");
     // Nothing but its last words: above all not the key that follows.
     assert_eq!(gone.next().await, Some(ToMinion::KeyStatus(KeyStatus::Deleted)));
-    assert!(matches!(gone.next().await, Some(ToMinion::Bye { reason, .. }) if reason.contains("deleted")));
+    assert!(
+        matches!(gone.next().await, Some(ToMinion::Bye { reason, .. }) if reason.contains("deleted"))
+    );
     assert_eq!(gone.next().await, None);
     let rekey = |message| if let ToMinion::Rekey(key) = message { Some(key) } else { None };
     let key = stays.until(rekey).await;
@@ -60,8 +77,10 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
     // Its subscription is cut: it ends, instead of bringing keepalives for ever.
     let cut = async { while subscribed.recv().await.is_ok() {} };
     tokio::time::timeout(Duration::from_secs(60), cut).await.expect("the fan-out is closed to it");
-    eventually("it is shown nowhere", || scene.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected))
-        .await;
+    eventually("it is shown nowhere", || {
+        scene.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected)
+    })
+    .await;
     // It may enrol again, and waits.
     let mut again = scene.attach(1, "gone").await;
     assert_eq!(again.key_status().await, KeyStatus::Pending);
@@ -91,7 +110,11 @@ async fn a_master_that_lags_gives_a_revoked_key_no_session() {
     let lagging = scene.masters[1].consensus.replica();
     assert!(lagging.tables().ordinal_of(&id("web-1")).is_some(), "it does not know yet");
     let mut again = scene.attach(1, "web-1").await;
-    assert_eq!(again.key_status().await, KeyStatus::Pending, "deleted and enrolled anew, not accepted");
+    assert_eq!(
+        again.key_status().await,
+        KeyStatus::Pending,
+        "deleted and enrolled anew, not accepted"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,9 +123,16 @@ async fn a_master_that_wakes_up_asks_before_it_lets_a_minion_in() {
     drop(scene.join(1, "web-1").await);
     scene.masters[1].consensus.hold();
     scene.masters[1].consensus.wake();
-    scene.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted while it slept");
+    scene.masters[0]
+        .consensus
+        .decide(delete, &id("web-1"), &key_of("web-1"))
+        .expect("deleted while it slept");
     let mut again = scene.attach(1, "web-1").await;
-    assert_eq!(again.key_status().await, KeyStatus::Pending, "deleted and enrolled anew, not accepted");
+    assert_eq!(
+        again.key_status().await,
+        KeyStatus::Pending,
+        "deleted and enrolled anew, not accepted"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,8 +145,12 @@ async fn an_impersonator_is_denied_and_the_real_one_notices_nothing() {
     assert!(false_one.next().await.is_none());
     assert!(real.ping().await);
     assert_eq!(scene.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
-    let denied = scene.masters[0].consensus.replica().tables().denied_of(&id("web-1")).expect("readable");
-    assert_eq!(denied.iter().map(|record| record.public_key).collect::<Vec<_>>(), [key_of("mallory").public_key()]);
+    let denied =
+        scene.masters[0].consensus.replica().tables().denied_of(&id("web-1")).expect("readable");
+    assert_eq!(
+        denied.iter().map(|record| record.public_key).collect::<Vec<_>>(),
+        [key_of("mallory").public_key()]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,7 +161,8 @@ async fn the_newer_session_of_a_minion_stays() {
     assert!(first.dismissed().await.contains("attached again"));
     assert!(first.next().await.is_none());
     assert!(second.ping().await);
-    eventually("one session is left", || scene.masters[0].sessions.roster().counts().attached == 1).await;
+    eventually("one session is left", || scene.masters[0].sessions.roster().counts().attached == 1)
+        .await;
     assert_eq!(scene.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
     let jid = scene.submit(0, "*", 60_000).await;
     assert_eq!(second.offered().await.job.peek().expect("readable").jid, jid);
@@ -152,7 +187,8 @@ async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
-    let scene = Scene::with(1, Settings { auth_max_stale_seconds: 60, ..Settings::default() }).await;
+    let scene =
+        Scene::with(1, Settings { auth_max_stale_seconds: 60, ..Settings::default() }).await;
     scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     scene.masters[0].consensus.set_quorum(false, Duration::from_secs(61));
     let mut minion = scene.attach(0, "web-1").await;
@@ -171,14 +207,21 @@ async fn facts_are_proposed_once_and_again_when_they_change() {
         facts
     };
     let proposed = || {
-        let is_facts = |command: &Command| matches!(command, Command::Minion(MinionCommand::Facts { .. }));
+        let is_facts =
+            |command: &Command| matches!(command, Command::Minion(MinionCommand::Facts { .. }));
         scene.masters[0].consensus.asked().iter().filter(|command| is_facts(command)).count()
     };
     let before = proposed();
     for (os, expect) in [("Debian", 1), ("Debian", 1), ("Fedora", 2)] {
         assert_eq!(minion.call(Call::Facts(facts(os))).await.1, Ok(Answer::Done));
         assert_eq!(proposed() - before, expect, "{os}");
-        let held = scene.masters[0].consensus.replica().tables().facts(&id("web-1")).expect("readable").expect("reported");
+        let held = scene.masters[0]
+            .consensus
+            .replica()
+            .tables()
+            .facts(&id("web-1"))
+            .expect("readable")
+            .expect("reported");
         assert_eq!((held.facts, held.incarnation), (facts(os), 1));
     }
     let (mut again, _) = scene.join(0, "web-1").await;

@@ -16,7 +16,8 @@ async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {
     assert!(silent.dismissed().await.contains("silent"));
     assert_eq!(scene.presence_of("lively")[0], (Presentness::Connected, Some(MasterId(1))));
     let gone = (Presentness::Disconnected, Some(MasterId(1)));
-    eventually("both masters know that it left", || scene.presence_of("silent") == [gone, gone]).await;
+    eventually("both masters know that it left", || scene.presence_of("silent") == [gone, gone])
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -38,20 +39,28 @@ async fn a_stopped_master_says_bye_and_its_minions_are_unknown_until_they_turn_u
     let mut moved = Minion::attach(&scene.network, 1, "moves", key_of("moves"), 1).await;
     moved.granted().await;
     assert_eq!(scene.presence_of("moves"), [(Presentness::Connected, Some(MasterId(2)))]);
-    eventually("the other one is given up", || scene.presence_of("away")[0].0 == Presentness::Disconnected).await;
+    eventually("the other one is given up", || {
+        scene.presence_of("away")[0].0 == Presentness::Disconnected
+    })
+    .await;
     let coverage = scene.masters[0].presence.coverage();
     assert_eq!((coverage.heard, coverage.all), (1, 2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_change_of_quorum_is_told_at_once() {
-    let scene = Scene::with(1, Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() }).await;
+    let scene =
+        Scene::with(1, Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() }).await;
     let (_minion, grant) = scene.join(0, "web-1").await;
     let mut subscriber = scene.subscribe(0, "web-1", &grant).await;
     scene.masters[0].consensus.set_quorum(false, Duration::from_secs(1));
     let within = Duration::from_secs(5);
-    let told = tokio::time::timeout(within, subscriber.recv()).await.expect("long before the next keepalive");
-    let Ok(saltern_wire::fanout::Broadcast::Keepalive(keepalive)) = told else { panic!("a keepalive, not {told:?}") };
+    let told = tokio::time::timeout(within, subscriber.recv())
+        .await
+        .expect("long before the next keepalive");
+    let Ok(saltern_wire::fanout::Broadcast::Keepalive(keepalive)) = told else {
+        panic!("a keepalive, not {told:?}")
+    };
     assert!(!keepalive.quorum);
 }
 
@@ -68,7 +77,8 @@ async fn every_missing_answer_has_its_reason() {
     runs.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
     scene.masters[0].consensus.decide(delete, &id("revoked"), &key_of("revoked")).expect("deleted");
-    eventually("presence is known", || scene.presence_of("runs")[0].0 == Presentness::Connected).await;
+    eventually("presence is known", || scene.presence_of("runs")[0].0 == Presentness::Connected)
+        .await;
     let reasons = || {
         let master = &scene.masters[0];
         let view = crate::watch::job_view(
@@ -78,7 +88,10 @@ async fn every_missing_answer_has_its_reason() {
             &crate::watch::Returns::All(1 << 20),
         );
         let view = view.expect("readable").expect("held");
-        view.missing.iter().map(|missing| format!("{}: {}", missing.minion, missing.reason)).collect::<Vec<_>>()
+        view.missing
+            .iter()
+            .map(|missing| format!("{}: {}", missing.minion, missing.reason))
+            .collect::<Vec<_>>()
     };
     assert_eq!(
         reasons(),
@@ -120,12 +133,15 @@ async fn events_have_salts_tags() {
     let parts = saltern_wire::job::ReturnPart::split(jid, &outcome).expect("small");
     minion.call(Call::Return(parts)).await.1.expect("recorded");
     let mut seen = BTreeMap::new();
-    // What is applied and who is present are told by two sources: nothing says which of them comes first.
+    // What is applied and who is present are told by two sources: nothing says which of them comes
+    // first.
     let done = format!("salt/job/{jid}/done");
     let all = ["salt/key", "salt/presence/change", "salt/minion/web-1/start", &done];
     while !all.iter().all(|tag| seen.contains_key(*tag)) {
         let next = tokio::time::timeout(Duration::from_secs(60), events.next()).await;
-        let event = next.unwrap_or_else(|_| panic!("one of {all:?} is not among {:?}", seen.keys())).expect("open");
+        let event = next
+            .unwrap_or_else(|_| panic!("one of {all:?} is not among {:?}", seen.keys()))
+            .expect("open");
         seen.entry(event.tag.clone()).or_insert(event);
     }
     let new = &seen[&format!("salt/job/{jid}/new")];

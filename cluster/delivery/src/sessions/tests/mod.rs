@@ -1,5 +1,5 @@
-//! Masters with real sessions, publishing and presence, over a network in memory and a truth without Raft; minions that
-//! speak the real protocol.
+//! Masters with real sessions, publishing and presence, over a network in memory and a truth
+//! without Raft; minions that speak the real protocol.
 
 mod batches;
 mod delivery;
@@ -29,10 +29,10 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::fanout::Offer;
 use saltern_wire::handshake::Expectation;
 use saltern_wire::io::{Fanout, Transport};
-use saltern_wire::session::{Answer, Call, Grant, CallError, SessionRole};
+use saltern_wire::session::{Answer, Call, CallError, Grant, SessionRole};
 use saltern_wire::settings::Settings;
 use saltern_wire::target::Target;
-use saltern_wire::{JobId, MasterId, RequestId, LogIndex};
+use saltern_wire::{JobId, LogIndex, MasterId, RequestId};
 use std::collections::BTreeMap;
 use tokio_util::sync::DropGuard;
 
@@ -146,11 +146,16 @@ impl Scene {
         let id = u64::try_from(place).expect("few") + 1;
         let clock = Arc::new(self.masters[place].consensus.clock());
         let transport = self.network.host(name);
-        Subscriber::open(&transport, grant, master_key(id).public_key(), clock).await.expect("a good grant")
+        Subscriber::open(&transport, grant, master_key(id).public_key(), clock)
+            .await
+            .expect("a good grant")
     }
 
     /// Where every master says that a minion is.
-    pub(super) fn presence_of(&self, name: &str) -> Vec<(saltern_wire::api::Presence, Option<MasterId>)> {
+    pub(super) fn presence_of(
+        &self,
+        name: &str,
+    ) -> Vec<(saltern_wire::api::Presence, Option<MasterId>)> {
         let whereabouts = self.masters.iter().map(|master| master.presence.where_is(&id(name)));
         whereabouts.map(|found| (found.presence, found.master)).collect()
     }
@@ -176,13 +181,22 @@ async fn start(
     peers.lock().insert(MasterId(number), presence.clone());
     presence.start(Arc::new(Direct(Arc::clone(peers), MasterId(number))), &tasks, cancel.clone());
     let rejections = RejectionLog::new(Arc::clone(&io.clock));
-    let inbox = Inbox::start(Arc::clone(&replica), Arc::clone(&io.clock), Arc::clone(&rejections), &tasks, &cancel);
-    let inner = io.transport.fanout(&Address::new(format!("m{number}"), 4505)).await.expect("a free port");
+    let inbox = Inbox::start(
+        Arc::clone(&replica),
+        Arc::clone(&io.clock),
+        Arc::clone(&rejections),
+        &tasks,
+        &cancel,
+    );
+    let inner =
+        io.transport.fanout(&Address::new(format!("m{number}"), 4505)).await.expect("a free port");
     let lossy = Arc::new(AtomicBool::new(false));
     let fanout = Arc::new(Lossy { inner, losing: Arc::clone(&lossy) });
-    let publisher = Publisher::new(fanout, MasterId(number), master_key(number), Arc::clone(&io.entropy));
+    let publisher =
+        Publisher::new(fanout, MasterId(number), master_key(number), Arc::clone(&io.entropy));
     let publisher = SharedPublisher::new(publisher);
-    let listener = io.transport.listen(&Address::new(format!("m{number}"), 4506)).await.expect("a free port");
+    let listener =
+        io.transport.listen(&Address::new(format!("m{number}"), 4506)).await.expect("a free port");
     let parts = Parts {
         file_server: None,
         pillar: None,
@@ -203,7 +217,16 @@ async fn start(
     publish::start(Arc::clone(&replica), io, publisher, sessions.clone(), &tasks, cancel.clone());
     let jobs = Jobs::signing_with(Arc::clone(&replica), CLUSTER, Arc::new(master_key(number)));
     let watch = Watch::new(replica, presence.clone(), Arc::clone(&rejections));
-    Master { consensus, sessions, presence, jobs, watch, rejections, lossy, stop: cancel.drop_guard() }
+    Master {
+        consensus,
+        sessions,
+        presence,
+        jobs,
+        watch,
+        rejections,
+        lossy,
+        stop: cancel.drop_guard(),
+    }
 }
 
 impl Master {
@@ -262,11 +285,15 @@ impl Minion {
     ) -> Self {
         let address = Address::new(format!("m{}", place + 1), 4506);
         let link = network.host(name).dial(&address).await.expect("a master listens");
-        let expectation =
-            Expectation { ca: ca().public_key().fingerprint(), cluster: Some(CLUSTER), generation_min: 1 };
+        let expectation = Expectation {
+            ca: ca().public_key().fingerprint(),
+            cluster: Some(CLUSTER),
+            generation_min: 1,
+        };
         let credentials = MinionCredentials { identity, minion: id(name), expectation };
         let within = Duration::from_secs(5);
-        let mut session = Dialled::open(link, &credentials, &SystemEntropy, within).await.expect("a real master");
+        let mut session =
+            Dialled::open(link, &credentials, &SystemEntropy, within).await.expect("a real master");
         let attach = Attach {
             version: "1.0".into(),
             incarnation,
@@ -288,7 +315,10 @@ impl Minion {
     /// The next message; `None` if the session is over.
     pub(super) async fn next(&mut self) -> Option<ToMinion> {
         let within = Duration::from_secs(60);
-        tokio::time::timeout(within, self.session.receiver.recv()).await.expect("something is said").ok()
+        tokio::time::timeout(within, self.session.receiver.recv())
+            .await
+            .expect("something is said")
+            .ok()
     }
 
     /// The first message that `wanted` takes; what comes before it is let go.
@@ -302,24 +332,36 @@ impl Minion {
     }
 
     pub(super) async fn key_status(&mut self) -> KeyStatus {
-        self.until(|message| if let ToMinion::KeyStatus(key_status) = message { Some(key_status) } else { None }).await
+        self.until(|message| {
+            if let ToMinion::KeyStatus(key_status) = message { Some(key_status) } else { None }
+        })
+        .await
     }
 
     pub(super) async fn granted(&mut self) -> Grant {
-        self.until(|message| if let ToMinion::Grant(grant) = message { Some(grant) } else { None }).await
+        self.until(|message| if let ToMinion::Grant(grant) = message { Some(grant) } else { None })
+            .await
     }
 
     pub(super) async fn offered(&mut self) -> Offer {
-        self.until(|message| if let ToMinion::Offer(offer) = message { Some(offer) } else { None }).await
+        self.until(|message| if let ToMinion::Offer(offer) = message { Some(offer) } else { None })
+            .await
     }
 
     /// Why the master ends the session.
     pub(super) async fn dismissed(&mut self) -> String {
-        self.until(|message| if let ToMinion::Bye { reason, .. } = message { Some(reason) } else { None }).await
+        self.until(
+            |message| if let ToMinion::Bye { reason, .. } = message { Some(reason) } else { None },
+        )
+        .await
     }
 
     /// Whether nothing that `wanted` takes comes within `within`.
-    pub(super) async fn quiet(&mut self, within: Duration, wanted: impl Fn(&ToMinion) -> bool) -> bool {
+    pub(super) async fn quiet(
+        &mut self,
+        within: Duration,
+        wanted: impl Fn(&ToMinion) -> bool,
+    ) -> bool {
         let listen = async {
             while let Ok(message) = self.session.receiver.recv().await {
                 if wanted(&message) {
@@ -334,7 +376,11 @@ impl Minion {
     pub(super) async fn ping(&mut self) -> bool {
         self.sequence += 1;
         let sequence = self.sequence;
-        self.session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await.expect("it listens");
+        self.session
+            .sender
+            .send(&ToMaster::Ping { sequence, round_trip_us: None })
+            .await
+            .expect("it listens");
         self.until(|message| {
             let ToMinion::Pong { sequence: answered, quorum } = message else { return None };
             (answered == sequence).then_some(quorum)
@@ -348,7 +394,10 @@ impl Minion {
 
     /// The next credit, if one comes within `within`.
     pub(super) async fn credit(&mut self, within: Duration) -> Option<u64> {
-        let credit = self.until(|message| if let ToMinion::Credit { bytes } = message { Some(bytes) } else { None });
+        let credit =
+            self.until(
+                |message| if let ToMinion::Credit { bytes } = message { Some(bytes) } else { None },
+            );
         tokio::time::timeout(within, credit).await.ok()
     }
 
@@ -358,7 +407,9 @@ impl Minion {
         let call = ToMaster::Call { sequence, deadline_ms: 10_000, call };
         self.session.sender.send(&call).await.expect("it listens");
         self.until(|message| {
-            let ToMinion::Reply { sequence: answered, revision, result } = message else { return None };
+            let ToMinion::Reply { sequence: answered, revision, result } = message else {
+                return None;
+            };
             (answered == sequence).then_some((revision, result))
         })
         .await

@@ -35,26 +35,41 @@ async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_neede
     drop(works);
     waits.say(ToMaster::Role(SessionRole::Primary { moved: Some(MoveReason::Lost) })).await;
     waits.granted().await;
-    assert_eq!(waits.offered().await.job.peek().expect("a job").jid, jid, "what it owes is offered at once");
+    assert_eq!(
+        waits.offered().await.job.peek().expect("a job").jid,
+        jid,
+        "what it owes is offered at once"
+    );
     assert_eq!(waits.call(Call::Accept(vec![jid])).await.1, Ok(Answer::Done));
     let there = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
-    eventually("it is seen where it works now", || scene.presence_of("web-1") == [there, there]).await;
+    eventually("it is seen where it works now", || scene.presence_of("web-1") == [there, there])
+        .await;
     let moves = scene.masters[1].sessions.moves().counts();
     assert!(moves.contains(&(MoveReason::Lost, 1)), "{moves:?}");
-    assert_eq!(scene.masters[1].sessions.roster().counts(), Counts { attached: 1, accepted: 1, standby: 0 });
+    assert_eq!(
+        scene.masters[1].sessions.roster().counts(),
+        Counts { attached: 1, accepted: 1, standby: 0 }
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_that_waits_does_not_keep_the_seat_of_a_dead_one_that_it_replaces() {
     let scene = Scene::new(2).await;
-    // The link to the first master is a black hole: that one does not know yet that its session is dead.
+    // The link to the first master is a black hole: that one does not know yet that its session is
+    // dead.
     let (_dead, _) = scene.join(0, "web-1").await;
     let (_works, _) = scene.join(1, "web-1").await;
     let mut waits = scene.open_standby(0, "web-1", 2).await;
     waits.key_status().await;
     let there = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
-    eventually("it is seen where it works, by all", || scene.presence_of("web-1") == [there, there]).await;
-    assert_eq!(scene.masters[0].sessions.roster().counts(), Counts { attached: 1, accepted: 0, standby: 1 });
+    eventually("it is seen where it works, by all", || {
+        scene.presence_of("web-1") == [there, there]
+    })
+    .await;
+    assert_eq!(
+        scene.masters[0].sessions.roster().counts(),
+        Counts { attached: 1, accepted: 0, standby: 1 }
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,7 +81,8 @@ async fn a_revoked_key_loses_the_session_that_waits_too() {
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
     scene.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
     assert!(waits.dismissed().await.contains("deleted"));
-    eventually("it is gone", || scene.masters[1].sessions.roster().counts() == Counts::default()).await;
+    eventually("it is gone", || scene.masters[1].sessions.roster().counts() == Counts::default())
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,19 +116,27 @@ async fn sessions_that_wait_leave_room_behind_the_proxy_that_the_operator_chose(
         waits.push(minion);
     }
     let mut late = scene.open_standby(1, "web-8", 1).await;
-    assert!(late.dismissed().await.contains("keeps its places"), "a quarter of the ten connections stays free");
+    assert!(
+        late.dismissed().await.contains("keeps its places"),
+        "a quarter of the ten connections stays free"
+    );
     // Two that work come: the second one takes a place that has to be free for those who follow.
     let roster = scene.masters[1].sessions.roster();
     let (_first, _) = scene.join(1, "db-1").await;
     assert_eq!(roster.counts(), Counts { attached: 9, accepted: 1, standby: 8 });
     let (_second, _) = scene.join(1, "db-2").await;
-    eventually("one that waits has gone", || roster.counts() == Counts { attached: 9, accepted: 2, standby: 7 }).await;
+    eventually("one that waits has gone", || {
+        roster.counts() == Counts { attached: 9, accepted: 2, standby: 7 }
+    })
+    .await;
 }
 
 impl Minion {
     /// Where it is asked to go, and why.
     async fn asked_to_move(&mut self) -> (Option<MasterId>, MoveReason) {
-        let wish = |message| if let ToMinion::Move { to, reason, .. } = message { Some((to, reason)) } else { None };
+        let wish = |message| {
+            if let ToMinion::Move { to, reason, .. } = message { Some((to, reason)) } else { None }
+        };
         self.until(wish).await
     }
 }
@@ -122,15 +146,25 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
     let scene = Scene::new(2).await;
     let mut events = Box::pin(scene.masters[0].watch.events(None));
     let (mut minion, _) = scene.join(0, "web-1").await;
-    let ordinal = scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
+    let ordinal =
+        scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
     let stranger = Ordinal(99);
     let to = Some(MasterId(2));
     let verdicts = scene.masters[0].sessions.dispatch(&[ordinal, stranger], to);
     assert_eq!(verdicts, [(ordinal, Dispatch::Asked), (stranger, Dispatch::Absent)]);
     assert_eq!(scene.masters[0].sessions.dispatch(&[ordinal], to), [(ordinal, Dispatch::Asked)]);
     assert_eq!(minion.asked_to_move().await, (to, MoveReason::Asked));
-    assert!(minion.quiet(Duration::from_secs(5), |message| matches!(message, ToMinion::Move { .. })).await, "once");
-    assert_eq!(scene.masters[1].sessions.dispatch(&[ordinal], to), [(ordinal, Dispatch::Absent)], "it is not there");
+    assert!(
+        minion
+            .quiet(Duration::from_secs(5), |message| matches!(message, ToMinion::Move { .. }))
+            .await,
+        "once"
+    );
+    assert_eq!(
+        scene.masters[1].sessions.dispatch(&[ordinal], to),
+        [(ordinal, Dispatch::Absent)],
+        "it is not there"
+    );
     // It reaches the other master, and leaves the first one then.
     let role = SessionRole::Primary { moved: Some(MoveReason::Asked) };
     let mut there = Minion::attach_as(&scene.network, 1, "web-1", key_of("web-1"), 1, role).await;
@@ -149,7 +183,10 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
     };
     assert_eq!(moved.as_array().map(Vec::len), Some(1), "{moved}");
     assert_eq!(moved[0]["id"], "web-1");
-    assert!(!tags.iter().any(|tag| tag == "salt/minion/disconnected"), "it was never away: {tags:?}");
+    assert!(
+        !tags.iter().any(|tag| tag == "salt/minion/disconnected"),
+        "it was never away: {tags:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,18 +10,32 @@ use tokio::task::JoinSet;
 const RATE: u32 = 50;
 
 fn credentials(name: &str) -> MinionCredentials {
-    let expectation = Expectation { ca: ca().public_key().fingerprint(), cluster: Some(CLUSTER), generation_min: 1 };
+    let expectation = Expectation {
+        ca: ca().public_key().fingerprint(),
+        cluster: Some(CLUSTER),
+        generation_min: 1,
+    };
     MinionCredentials { identity: key_of(name), minion: id(name), expectation }
 }
 
 /// Dials the first master once.
-async fn dial(network: &MemoryNetwork, name: &str, ticket: Option<Ticket>) -> Result<Dialled, SessionError> {
+async fn dial(
+    network: &MemoryNetwork,
+    name: &str,
+    ticket: Option<Ticket>,
+) -> Result<Dialled, SessionError> {
     let link = network.host(name).dial(&Address::new("m1", 4506)).await.expect("a master listens");
-    Dialled::open_at_slot(link, &credentials(name), ticket, &SystemEntropy, Duration::from_secs(5)).await
+    Dialled::open_at_slot(link, &credentials(name), ticket, &SystemEntropy, Duration::from_secs(5))
+        .await
 }
 
-/// Attaches as a minion does, obeying every slot; says how often it dialled, and when it was granted the fan-out.
-async fn come(network: MemoryNetwork, clock: Arc<dyn saltern_wire::io::Clock>, name: String) -> (u32, Duration) {
+/// Attaches as a minion does, obeying every slot; says how often it dialled, and when it was
+/// granted the fan-out.
+async fn come(
+    network: MemoryNetwork,
+    clock: Arc<dyn saltern_wire::io::Clock>,
+    name: String,
+) -> (u32, Duration) {
     let mut dialled = 0;
     let mut ticket = None;
     let session = loop {
@@ -76,7 +90,10 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
     // 50 at once, then 50 a second.
     assert!((2_900..=3_500).contains(&took.as_millis()), "{took:?}");
     let queue = master.sessions.queue();
-    assert_eq!((queue.counts.entered, queue.counts.given), (u64::from(RATE), 200 - u64::from(RATE)));
+    assert_eq!(
+        (queue.counts.entered, queue.counts.given),
+        (u64::from(RATE), 200 - u64::from(RATE))
+    );
     assert_eq!((queue.counts.taken, queue.counts.expired), (queue.counts.given, 0), "{queue:?}");
     assert_eq!((queue.waiting, queue.rate as u32), (0, RATE));
 }
@@ -95,7 +112,11 @@ async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
     };
     set("attach_per_second", 1);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(master.sessions.reconnect_window().as_millis(), 2_000, "one at once, and two wait for their second");
+    assert_eq!(
+        master.sessions.reconnect_window().as_millis(),
+        2_000,
+        "one at once, and two wait for their second"
+    );
     set("reconnect_window_ms_max", 500);
     assert_eq!(master.sessions.reconnect_window().as_millis(), 500);
     set("reconnect_window_ms_max", 0);
@@ -111,7 +132,8 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
     let mut notices = master.rejections.subscribe();
     // One host that comes again and again, says its first word, and leaves.
     for _ in 0..1_500 {
-        let mut link = scene.network.host("rogue").dial(&Address::new("m1", 4506)).await.expect("it listens");
+        let mut link =
+            scene.network.host("rogue").dial(&Address::new("m1", 4506)).await.expect("it listens");
         let mut hello = vec![7; 32];
         hello.push(saltern_wire::handshake::SESSION_VERSION);
         link.sender.send(hello.into()).await.expect("it listens");
@@ -120,8 +142,12 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let told = notices.try_recv().expect("the source is named");
-    assert_eq!((told.data["kind"].as_str(), told.data["who"].as_str()), (Some("slots_wasted"), Some("rogue")));
-    let (dialled, _) = come(scene.network.clone(), Arc::new(master.consensus.clock()), "web-1".into()).await;
+    assert_eq!(
+        (told.data["kind"].as_str(), told.data["who"].as_str()),
+        (Some("slots_wasted"), Some("rogue"))
+    );
+    let (dialled, _) =
+        come(scene.network.clone(), Arc::new(master.consensus.clock()), "web-1".into()).await;
     assert_eq!(dialled, 1, "there was room: {:?}", master.sessions.queue());
     assert!(master.sessions.queue().waiting <= 16, "{:?}", master.sessions.queue());
 }

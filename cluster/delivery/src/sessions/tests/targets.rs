@@ -11,7 +11,11 @@ fn compound(expression: impl Into<String>) -> Target {
 
 fn send(readers: &Target) -> Call {
     let value = Some(restrict("secret".into(), readers));
-    Call::MineReport(vec![MineReport { function: "f".into(), value, stamp: MineStamp { incarnation: 1, counter: 1 } }])
+    Call::MineReport(vec![MineReport {
+        function: "f".into(),
+        value,
+        stamp: MineStamp { incarnation: 1, counter: 1 },
+    }])
 }
 
 fn get(target: Target) -> Call {
@@ -41,7 +45,10 @@ async fn a_slow_target_is_refused_and_charged_to_its_session() {
     let slow = format!("G@x:*{}b*", "?".repeat(1000));
 
     let cause = refusal(&mut minion, get(compound(&slow))).await;
-    assert!(cause.contains("too expensive") && cause.contains("most of them for the grains of web-1"), "{cause}");
+    assert!(
+        cause.contains("too expensive") && cause.contains("most of them for the grains of web-1"),
+        "{cause}"
+    );
 
     // The clock is paused, so only the session's pause can move it.
     let clock = scene.masters[0].consensus.clock();
@@ -74,12 +81,14 @@ async fn stored_targets_share_the_budget_of_their_reader_and_equal_ones_count_on
     let (mut reader, _) = scene.join(0, "web-1").await;
 
     // Each takes about 3 million steps to compile.
-    let readers =
-        |last_word: &str| compound(format!("E@({}){{200}} or web-1 or {last_word}", ["abcdefgh"; 100].join("|")));
+    let readers = |last_word: &str| {
+        compound(format!("E@({}){{200}} or web-1 or {last_word}", ["abcdefgh"; 100].join("|")))
+    };
     for number in 0..20 {
-        for (name, last_word) in
-            [(format!("same-{number}"), "x".to_owned()), (format!("own-{number}"), format!("x{number}"))]
-        {
+        for (name, last_word) in [
+            (format!("same-{number}"), "x".to_owned()),
+            (format!("own-{number}"), format!("x{number}")),
+        ] {
             let (mut owner, _) = scene.join(0, &name).await;
             owner.call(send(&readers(&last_word))).await.1.expect("it is stored");
         }

@@ -7,7 +7,8 @@ use saltern_wire::agent::AgentReport;
 /// Enough minions that a job for all of them goes over the fan-out.
 const MINIONS: usize = 40;
 
-/// Returns a master with a fleet that has been attached for a while. It offers nothing again by itself during a test.
+/// Returns a master with a fleet that has been attached for a while. It offers nothing again by
+/// itself during a test.
 async fn fleet() -> (Scene, Vec<Minion>) {
     let scene = Scene::with(1, Settings { offer_again_ms: 600_000, ..Settings::default() }).await;
     let mut minions = Vec::new();
@@ -19,7 +20,11 @@ async fn fleet() -> (Scene, Vec<Minion>) {
 }
 
 fn report(fanout_error: Option<&str>) -> ToMaster {
-    ToMaster::Report(AgentReport { number: 1, fanout_error: fanout_error.map(str::to_owned), ..AgentReport::default() })
+    ToMaster::Report(AgentReport {
+        number: 1,
+        fanout_error: fanout_error.map(str::to_owned),
+        ..AgentReport::default()
+    })
 }
 
 fn is_keepalive(message: &ToMinion) -> bool {
@@ -37,7 +42,10 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
     minions[0].say(report(Some("refused"))).await;
     assert!(!minions[0].quiet(moment, is_keepalive).await);
     assert_eq!(minions[0].offered().await.job.peek().expect("readable").jid, missed);
-    assert_eq!(scene.masters[0].presence.where_is(&id("web-0")).fanout_error.as_deref(), Some("refused"));
+    assert_eq!(
+        scene.masters[0].presence.where_is(&id("web-0")).fanout_error.as_deref(),
+        Some("refused")
+    );
 
     // Later jobs and keepalives follow, for this minion only.
     scene.submit(0, "*", 600_000).await;
@@ -48,7 +56,11 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
     minions[0].say(report(None)).await;
     minions[0].ping().await;
     scene.submit(0, "*", 600_000).await;
-    assert!(minions[0].quiet(Duration::from_secs(6), |message| is_offer(message) || is_keepalive(message)).await);
+    assert!(
+        minions[0]
+            .quiet(Duration::from_secs(6), |message| is_offer(message) || is_keepalive(message))
+            .await
+    );
 }
 
 #[tokio::test(start_paused = true)]

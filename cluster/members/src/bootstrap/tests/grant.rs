@@ -1,4 +1,5 @@
-//! Joining for real: a bootstrapped master that serves its port with TLS, a machine that brings a token, a truth that decides.
+//! Joining for real: a bootstrapped master that serves its port with TLS, a machine that brings a
+//! token, a truth that decides.
 
 use super::{config, names};
 use crate::bootstrap::{self, JoinError, Joined, grant, init, join, pending, token};
@@ -13,24 +14,24 @@ use parking_lot::Mutex;
 use saltern_config::Config;
 use saltern_consensus::ca::Unsigned;
 use saltern_consensus::ca::root_key::RootKey;
+use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::pki::{Authority, Credentials, tls};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
 use saltern_wire::api::{
-    Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Joiner,
-    REQUEST_HEADER,
+    Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret,
+    JoinTokenRequest, Joiner, REQUEST_HEADER,
 };
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, Signature};
 use saltern_wire::io::Address;
 use saltern_wire::master::{MasterList, MasterState};
-use saltern_wire::{LogicalTime, MasterId, RequestId, LogIndex};
+use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,10 +58,21 @@ impl FirstMaster {
     /// The same, with a configuration.
     pub(super) fn of(config: &Config) -> Arc<Self> {
         let dir = &config.data_dir;
-        init(config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new()).expect("bootstrapped");
+        init(
+            config,
+            RootKey::draw(&SystemEntropy),
+            &SystemDisk,
+            &SystemEntropy,
+            &SystemClock::new(),
+        )
+        .expect("bootstrapped");
         let first_master = Self {
-            state: Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), StoreHealth::new())
-                .expect("an empty disk"),
+            state: Tables::open(
+                Arc::new(MemoryEngine::new()),
+                Path::new("/state"),
+                StoreHealth::new(),
+            )
+            .expect("an empty disk"),
             credentials: Credentials::load(&SystemDisk, dir).expect("loaded"),
             next: Mutex::new(1),
             overtake: Mutex::new(None),
@@ -98,8 +110,12 @@ impl FirstMaster {
     pub(super) async fn token(&self, uses: u32, addresses: Vec<Address>) -> String {
         let request = JoinTokenRequest { ttl_ms: 60_000, uses };
         let name = RequestId::from_bytes([u8::try_from(uses).expect("few"); 16]);
-        let (view, _) = grant::create_token(self, None, &self.credentials, &request, name).await.expect("a token");
-        let (again, _) = grant::create_token(self, None, &self.credentials, &request, name).await.expect("a retry");
+        let (view, _) = grant::create_token(self, None, &self.credentials, &request, name)
+            .await
+            .expect("a token");
+        let (again, _) = grant::create_token(self, None, &self.credentials, &request, name)
+            .await
+            .expect("a retry");
         assert_eq!(view, again, "a retry prints the same token");
         let mut token = token::read(&view.token).expect("whole");
         assert_eq!(token.addresses, [self.credentials.endpoints.api.clone()]);
@@ -138,8 +154,13 @@ impl Replica for FirstMaster {
     }
     async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
         let ProposeRequest { command, id: request, .. } = request;
-        let proposal =
-            |request, command| Proposal { request, by: self.id(), stamp: LogicalTime::ZERO, command, actor: None };
+        let proposal = |request, command| Proposal {
+            request,
+            by: self.id(),
+            stamp: LogicalTime::ZERO,
+            command,
+            actor: None,
+        };
         let racing = matches!(command, Command::Master(MasterCommand::Plan { .. }));
         let overtaking = self.overtake.lock().take_if(|_| racing);
         if let Some(overtaking) = overtaking {
@@ -157,35 +178,56 @@ async fn answer(
     headers: axum::http::HeaderMap,
     Json(request): Json<JoinRequest>,
 ) -> Granted {
-    let name = headers.get(REQUEST_HEADER).and_then(|text| text.to_str().ok()?.parse().ok()).expect("a name");
-    let refused =
-        |error: ApiError| (StatusCode::from_u16(error.code.status()).expect("a status"), Json(ApiErrorBody { error }));
+    let name = headers
+        .get(REQUEST_HEADER)
+        .and_then(|text| text.to_str().ok()?.parse().ok())
+        .expect("a name");
+    let refused = |error: ApiError| {
+        (StatusCode::from_u16(error.code.status()).expect("a status"), Json(ApiErrorBody { error }))
+    };
     let applicant = grant::examine_join(&*first_master, &request).await.map_err(refused)?;
     let (value, revision) =
-        grant::issue(&*first_master, &first_master.credentials, &applicant, Some(name)).await.map_err(refused)?;
+        grant::issue(&*first_master, &first_master.credentials, &applicant, Some(name))
+            .await
+            .map_err(refused)?;
     let as_of = first_master.state.time();
-    Ok(Json(Answer { revision, as_of, stale_ms: None, master: first_master.credentials.name.clone(), value }))
+    Ok(Json(Answer {
+        revision,
+        as_of,
+        stale_ms: None,
+        master: first_master.credentials.name.clone(),
+        value,
+    }))
 }
 
 /// Serves `first_master` until the token is cancelled, and says where.
-pub(super) async fn serve(first_master: &Arc<FirstMaster>, tasks: &TaskTracker, stop: &CancellationToken) -> Address {
+pub(super) async fn serve(
+    first_master: &Arc<FirstMaster>,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) -> Address {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
-    let router = Router::new().route("/v1/cluster/join", post(answer)).with_state(Arc::clone(first_master));
+    let router =
+        Router::new().route("/v1/cluster/join", post(answer)).with_state(Arc::clone(first_master));
     let config = Arc::new(tls::api_server(&first_master.credentials).expect("TLS"));
     let acceptor = tokio_rustls::TlsAcceptor::from(config);
     tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let Ok(stream) = acceptor.accept(stream).await else { continue };
             let service = TowerToHyperService::new(router.clone());
-            let _ = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await;
+            let _ = http1::Builder::new()
+                .keep_alive(false)
+                .serve_connection(TokioIo::new(stream), service)
+                .await;
         }
     }));
     Address::new("127.0.0.1", port)
 }
 
 pub(super) async fn join_as(name: &str, home: &Path, token: &str) -> Result<Joined, JoinError> {
-    let config = Config { id: name.into(), advertise: "127.0.0.2".into(), ..config(&home.join(name)) };
+    let config =
+        Config { id: name.into(), advertise: "127.0.0.2".into(), ..config(&home.join(name)) };
     join(&config, token, &SystemDisk, &SystemEntropy).await
 }
 
@@ -202,16 +244,31 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 
     let joined = join_as("m2", home.path(), &token).await.expect("joined");
     assert_eq!((joined.cluster, joined.master), (first_master.credentials.cluster, MasterId(2)));
-    let credentials = Credentials::load(&SystemDisk, &home.path().join("m2")).expect("a whole directory");
+    let credentials =
+        Credentials::load(&SystemDisk, &home.path().join("m2")).expect("a whole directory");
     assert_eq!(*credentials.state_secret, *first_master.credentials.state_secret);
     assert_eq!(
         names(&home.path().join("m2")),
-        ["api.token", "applied-settings.json", "ca.pem", "identity.key", "master.json", "state.secret", "tls.pem"]
+        [
+            "api.token",
+            "applied-settings.json",
+            "ca.pem",
+            "identity.key",
+            "master.json",
+            "state.secret",
+            "tls.pem"
+        ]
     );
     let master_list = first_master.master_list();
-    let states: Vec<_> =
-        master_list.masters.iter().map(|master| (master.id, master.name.as_str(), master.state)).collect();
-    assert_eq!(states, [(MasterId(1), "m1", MasterState::Active), (MasterId(2), "m2", MasterState::Joining)]);
+    let states: Vec<_> = master_list
+        .masters
+        .iter()
+        .map(|master| (master.id, master.name.as_str(), master.state))
+        .collect();
+    assert_eq!(
+        states,
+        [(MasterId(1), "m1", MasterState::Active), (MasterId(2), "m2", MasterState::Joining)]
+    );
     assert_eq!(credentials.master_list.peek().expect("whole").version, master_list.version);
 
     // A name that is taken is refused without using the token up, and nothing stays behind.
@@ -222,7 +279,10 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 
     join_as("m3", home.path(), &token).await.expect("the second use");
     let error = join_as("m4", home.path(), &token).await.expect_err("no use is left");
-    assert!(error.to_string().contains("saltern cluster join-token") && error.exit_code() == 77, "{error}");
+    assert!(
+        error.to_string().contains("saltern cluster join-token") && error.exit_code() == 77,
+        "{error}"
+    );
     assert!(!home.path().join("m4").exists());
     stop.cancel();
 }
@@ -236,8 +296,8 @@ async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
     let address = serve(&first_master, &tasks, &stop).await;
     let token = first_master.token(1, vec![address]).await;
 
-    // Another change of the master list, of the next version, is applied between the joiner's two proposals: by then this
-    // join has the id and has read the master list that is now old.
+    // Another change of the master list, of the next version, is applied between the joiner's two
+    // proposals: by then this join has the id and has read the master list that is now old.
     let mut next = first_master.master_list();
     next.version += 1;
     next.masters[0].weight = 50;
@@ -247,7 +307,11 @@ async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
 
     join_as("m2", home.path(), &token).await.expect("joined");
     let master_list = first_master.master_list();
-    assert_eq!((master_list.version, master_list.masters[0].weight), (3, 50), "neither change is lost");
+    assert_eq!(
+        (master_list.version, master_list.masters[0].weight),
+        (3, 50),
+        "neither change is lost"
+    );
     assert_eq!(master_list.masters[1].name, "m2");
     stop.cancel();
 }
@@ -272,7 +336,11 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
     let joiner = joiner_of(home.path(), "m2", &own);
     ask(joiner.clone()).await.expect("granted");
     // It moved before it ever ran.
-    let moved = Joiner { region: "us".into(), endpoints: config(&home.path().join("m2")).endpoints(), ..joiner };
+    let moved = Joiner {
+        region: "us".into(),
+        endpoints: config(&home.path().join("m2")).endpoints(),
+        ..joiner
+    };
     ask(moved.clone()).await.expect("granted again");
     let mut next = first_master.master_list();
     assert_eq!(next.masters[1].endpoints, moved.endpoints);
@@ -280,8 +348,15 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
     // It has caught up: its own key and token change nothing any more.
     next.version += 1;
     next.masters[1].state = MasterState::Active;
-    let command = Command::Master(MasterCommand::MasterList { master_list: first_master.authority().sign_master_list(&next) });
-    first_master.propose(ProposeRequest::control(command)).await.expect("written").applied.expect("in place");
+    let command = Command::Master(MasterCommand::MasterList {
+        master_list: first_master.authority().sign_master_list(&next),
+    });
+    first_master
+        .propose(ProposeRequest::control(command))
+        .await
+        .expect("written")
+        .applied
+        .expect("in place");
     let failure = ask(joiner_of(home.path(), "m2", &own)).await.expect_err("it serves");
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     assert_eq!(first_master.master_list(), next);
@@ -297,7 +372,13 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
     let ask = async |joiner: &Joiner, identity: &Identity, secret: &JoinSecret, name| {
         let request = JoinRequest::new(secret.clone(), joiner.clone(), identity);
         let applicant = grant::examine_join(&*first_master, &request).await?;
-        grant::issue(&*first_master, &first_master.credentials, &applicant, Some(RequestId::from_bytes([name; 16]))).await
+        grant::issue(
+            &*first_master,
+            &first_master.credentials,
+            &applicant,
+            Some(RequestId::from_bytes([name; 16])),
+        )
+        .await
     };
     let (first, _) = ask(&joiner, &own, &token.secret, 11).await.expect("granted");
     let (again, _) = ask(&joiner, &own, &token.secret, 12).await.expect("granted again");
@@ -308,24 +389,33 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         (Joiner { region: String::new(), ..joiner.clone() }, "is not a name"),
         (
             Joiner {
-                endpoints: Config { advertise: "0.0.0.0".into(), ..config(home.path()) }.endpoints(),
+                endpoints: Config { advertise: "0.0.0.0".into(), ..config(home.path()) }
+                    .endpoints(),
                 ..joiner.clone()
             },
             "no peer can reach",
         ),
         (
             Joiner {
-                endpoints: Config { advertise: "master-1.abc.Saltern.".into(), ..config(home.path()) }.endpoints(),
+                endpoints: Config {
+                    advertise: "master-1.abc.Saltern.".into(),
+                    ..config(home.path())
+                }
+                .endpoints(),
                 ..joiner.clone()
             },
             "ends in .saltern, which masters call each other by",
         ),
     ] {
         let failure = ask(&change, &own, &token.secret, 13).await.expect_err(words);
-        assert!(failure.code == ApiErrorCode::Invalid && failure.message.contains(words), "{failure}");
+        assert!(
+            failure.code == ApiErrorCode::Invalid && failure.message.contains(words),
+            "{failure}"
+        );
     }
-    // What strangers try is refused before it becomes an entry: a guessed token, and the public key of a master without its secret
-    // half, also by a joiner that has a good token. The holder of the key needs the token that it came with.
+    // What strangers try is refused before it becomes an entry: a guessed token, and the public key
+    // of a master without its secret half, also by a joiner that has a good token. The holder of
+    // the key needs the token that it came with.
     let before = *first_master.next.lock();
     let stranger = Identity::from_seed([6; 32]);
     let guess = JoinSecret("00".repeat(16));
@@ -343,7 +433,9 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         let wanted = JoinTokenRequest { ttl_ms, uses };
         let name = RequestId::from_bytes([9; 16]);
         let failure =
-            grant::create_token(&*first_master, None, &first_master.credentials, &wanted, name).await.expect_err("no such token");
+            grant::create_token(&*first_master, None, &first_master.credentials, &wanted, name)
+                .await
+                .expect_err("no such token");
         assert_eq!(failure.code, ApiErrorCode::Invalid, "{failure}");
     }
 }

@@ -1,4 +1,5 @@
-//! A cluster is bootstrapped once in a directory, joined by machines that hold a token, and neither leaves anything behind when it fails.
+//! A cluster is bootstrapped once in a directory, joined by machines that hold a token, and neither
+//! leaves anything behind when it fails.
 
 use super::*;
 use saltern_config::{Config, MasterKeys};
@@ -18,18 +19,29 @@ mod grant;
 mod rejoin;
 
 fn config(data_dir: &Path) -> Config {
-    let keys = MasterKeys { data_dir: Some(data_dir.into()), auto_accept: Some(true), ..MasterKeys::default() };
+    let keys = MasterKeys {
+        data_dir: Some(data_dir.into()),
+        auto_accept: Some(true),
+        ..MasterKeys::default()
+    };
     Config::from_keys(keys, "m1").expect("a configuration")
 }
 
 fn bootstrap_in(data_dir: &Path) -> Result<Bootstrapped, BootstrapError> {
-    init(&config(data_dir), RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new())
+    init(
+        &config(data_dir),
+        RootKey::draw(&SystemEntropy),
+        &SystemDisk,
+        &SystemEntropy,
+        &SystemClock::new(),
+    )
 }
 
 fn names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).expect("a directory");
-    let mut names: Vec<String> =
-        entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned()).collect();
+    let mut names: Vec<String> = entries
+        .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())
+        .collect();
     names.sort();
     names
 }
@@ -52,17 +64,25 @@ fn init_makes_a_directory_that_run_can_start_from() {
     assert_eq!(token.len(), 64);
 
     let proposal = pending(&SystemDisk, &dir).expect("read").expect("pending");
-    let Command::Master(MasterCommand::Bootstrap { ca, secret_check, master_list, settings, .. }) = proposal.command else {
+    let Command::Master(MasterCommand::Bootstrap {
+        ca, secret_check, master_list, settings, ..
+    }) = proposal.command
+    else {
         panic!("the first command bootstraps the cluster")
     };
     assert!(settings.auto_accept, "the configuration seeds the settings");
-    let authority =
-        saltern_store::view::CertificateAuthority { public_key: ca, secret_check, certificate_pem: "".into() };
+    let authority = saltern_store::view::CertificateAuthority {
+        public_key: ca,
+        secret_check,
+        certificate_pem: "".into(),
+    };
     assert_eq!(credentials.ring.in_force(&authority), Some(credentials.state_secret.clone()));
-    let (_, whole) = credentials.shares.newest().expect("the first master holds all of the CA's key");
+    let (_, whole) =
+        credentials.shares.newest().expect("the first master holds all of the CA's key");
     assert_eq!(Share::from_bytes(&whole).expect("a share").public_key(), ca);
     let master_list = master_list.verify(&ca).expect("signed");
-    let states: Vec<_> = master_list.masters.iter().map(|master| (master.id, master.state)).collect();
+    let states: Vec<_> =
+        master_list.masters.iter().map(|master| (master.id, master.state)).collect();
     assert_eq!(states, [(MasterId(1), MasterState::Active)]);
 
     settle(&SystemDisk, &dir).expect("settled");
@@ -103,7 +123,9 @@ fn what_an_interrupted_init_left_does_not_stand_in_the_way() {
 fn a_directory_that_cannot_be_made_leaves_no_trace() {
     let home = tempfile::tempdir().expect("a directory");
     std::fs::write(home.path().join("file"), "").expect("written");
-    let error = bootstrap_in(&home.path().join("file/master")).expect_err("a file is no directory").to_string();
+    let error = bootstrap_in(&home.path().join("file/master"))
+        .expect_err("a file is no directory")
+        .to_string();
     assert!(error.lines().count() == 1 && error.contains("file"), "{error}");
     assert_eq!(names(home.path()), ["file"]);
 
@@ -111,7 +133,13 @@ fn a_directory_that_cannot_be_made_leaves_no_trace() {
     let dir = home.path().join("master");
     let mut config = config(&dir);
     config.api_token_file = home.path().join("file/token");
-    let bootstrapped = init(&config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new());
+    let bootstrapped = init(
+        &config,
+        RootKey::draw(&SystemEntropy),
+        &SystemDisk,
+        &SystemEntropy,
+        &SystemClock::new(),
+    );
     let error = bootstrapped.expect_err("no token file").to_string();
     assert!(error.contains("file/token"), "{error}");
     assert_eq!(names(home.path()), ["file"]);
@@ -169,13 +197,17 @@ async fn a_join_that_reaches_no_master_leaves_no_trace() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     drop(listener);
-    let text = token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
-    let error = join(&config(&dir), &text, &SystemDisk, &SystemEntropy).await.expect_err("no master listens");
+    let text =
+        token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
+    let error = join(&config(&dir), &text, &SystemDisk, &SystemEntropy)
+        .await
+        .expect_err("no master listens");
     assert_eq!(error.exit_code(), 69, "{error}");
     assert!(error.to_string().contains(&format!("127.0.0.1:{port}")), "{error}");
     assert_eq!(names(home.path()), [""; 0]);
 
-    let error = join(&config(&dir), "garbled", &SystemDisk, &SystemEntropy).await.expect_err("no token");
+    let error =
+        join(&config(&dir), "garbled", &SystemDisk, &SystemEntropy).await.expect_err("no token");
     assert_eq!(error.exit_code(), 64, "{error}");
     assert_eq!(names(home.path()), [""; 0]);
 }
@@ -194,7 +226,8 @@ async fn a_join_believes_no_master_under_another_ca() {
         let (stream, _) = listener.accept().await.expect("a connection");
         acceptor.accept(stream).await.map(drop)
     };
-    let text = token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
+    let text =
+        token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
     let dir = home.path().join("joiner");
     let config = config(&dir);
     let (served, joined) = tokio::join!(serve, join(&config, &text, &SystemDisk, &SystemEntropy));

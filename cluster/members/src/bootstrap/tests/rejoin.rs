@@ -1,4 +1,5 @@
-//! Rejoining for real: a quarantined directory, a master that answers on the mesh with mutual TLS, a truth that decides.
+//! Rejoining for real: a quarantined directory, a master that answers on the mesh with mutual TLS,
+//! a truth that decides.
 
 use super::config;
 use super::grant::{FirstMaster, join_as, serve as serve_api};
@@ -50,7 +51,9 @@ impl MeshService for Peer {
         let Request::Rejoin(request) = request else { return Response::Failed("not here".into()) };
         let first_master = &*self.first_master;
         let granted = match grant::examine_rejoin(first_master, from, &request) {
-            Ok(applicant) => grant::issue(first_master, &first_master.credentials, &applicant, None).await,
+            Ok(applicant) => {
+                grant::issue(first_master, &first_master.credentials, &applicant, None).await
+            }
             Err(refusal) => Err(refusal),
         };
         let lost = |left: usize| left.checked_sub(1);
@@ -82,7 +85,8 @@ impl Stage {
         let interface = std::net::IpAddr::from([127, 0x40 | high, low, 100 + stage]);
         let config = config(&home.path().join("m1"));
         let mesh_advertise = Address::new(interface.to_string(), config.mesh_port);
-        let first_master = Config { interface, advertise: interface.to_string(), mesh_advertise, ..config };
+        let first_master =
+            Config { interface, advertise: interface.to_string(), mesh_advertise, ..config };
         let first_master = FirstMaster::of(&first_master);
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
@@ -98,7 +102,9 @@ impl Stage {
         let transport = TlsMesh::of(credentials).expect("TLS");
         let bind: &Address = &credentials.endpoints.mesh;
         let service: Arc<dyn MeshService> = Arc::clone(&self.peer) as Arc<dyn MeshService>;
-        serve(&transport, bind, service, None, &TaskTracker::new(), self.stop.clone()).await.expect("a free port");
+        serve(&transport, bind, service, None, &TaskTracker::new(), self.stop.clone())
+            .await
+            .expect("a free port");
     }
 
     fn dir(&self) -> PathBuf {
@@ -120,7 +126,8 @@ impl Stage {
     }
 
     async fn rejoin_on(&self, disk: &dyn Disk) -> Result<Rejoined, RejoinError> {
-        let config = Config { id: "m2".into(), advertise: "127.0.0.2".into(), ..config(&self.dir()) };
+        let config =
+            Config { id: "m2".into(), advertise: "127.0.0.2".into(), ..config(&self.dir()) };
         rejoin(&config, false, disk, &SystemEntropy, &SystemClock::new()).await
     }
 
@@ -152,10 +159,13 @@ async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_dou
 
     let unreached = stage.rejoin_on(&SystemDisk).await.expect_err("no master listens");
     assert!(unreached.exit_code() == 69 && unreached.to_string().contains("m1"), "{unreached}");
-    assert!(stage.dir().join("log").exists() && stage.dir().join(QUARANTINE_FILE).exists(), "nothing is moved");
+    assert!(
+        stage.dir().join("log").exists() && stage.dir().join(QUARANTINE_FILE).exists(),
+        "nothing is moved"
+    );
 
-    // The first answer is lost after the truth has given the id and the master list names it: the old certificate is heard
-    // out once more, and the same key finds the same id.
+    // The first answer is lost after the truth has given the id and the master list names it: the
+    // old certificate is heard out once more, and the same key finds the same id.
     stage.listen().await;
     let lost = stage.rejoin_on(&SystemDisk).await.expect_err("the answer was lost");
     assert_eq!(lost.exit_code(), 69, "{lost}");
@@ -171,7 +181,9 @@ async fn a_master_that_is_alone_is_told_to_restore_a_backup() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let config = config(&home.path().join("m1"));
-    let alone = rejoin(&config, true, &SystemDisk, &SystemEntropy, &SystemClock::new()).await.expect_err("alone");
+    let alone = rejoin(&config, true, &SystemDisk, &SystemEntropy, &SystemClock::new())
+        .await
+        .expect_err("alone");
     assert!(alone.exit_code() == 69 && alone.to_string().contains("Restore a backup"), "{alone}");
     assert_eq!(first_master.master_list().masters.len(), 1);
 }
@@ -194,7 +206,9 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
         level: saltern_wire::level::LEVEL,
     };
     let request = RejoinRequest::new(old.master, joiner, &old.identity);
-    let Err(failure) = grant::examine_rejoin(first_master, old.master, &request) else { panic!("it was let in") };
+    let Err(failure) = grant::examine_rejoin(first_master, old.master, &request) else {
+        panic!("it was let in")
+    };
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     stage.stop.cancel();
 }
@@ -206,7 +220,9 @@ impl Ending {
     fn take(&self, path: &Path) -> IoResult<()> {
         let take = |left: usize| left.checked_sub(1);
         let taken = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
-        taken.map(drop).map_err(|_| Error::new(ErrorKind::StorageFull, format!("{}: no room", path.display())))
+        taken
+            .map(drop)
+            .map_err(|_| Error::new(ErrorKind::StorageFull, format!("{}: no room", path.display())))
     }
 }
 
@@ -243,7 +259,8 @@ async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_on
     for writes in 0.. {
         // A time of its own, a second apart: the directory aside is named after it.
         stage.quarantine(writes * 1_000_000);
-        let ended = stage.rejoin_on(&Ending(AtomicUsize::new(usize::try_from(writes).expect("few")))).await;
+        let ended =
+            stage.rejoin_on(&Ending(AtomicUsize::new(usize::try_from(writes).expect("few")))).await;
         master += 1;
         match ended {
             Ok(rejoined) => {
@@ -252,7 +269,8 @@ async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_on
                 break;
             }
             Err(_) => {
-                let rejoined = stage.rejoin_on(&SystemDisk).await.expect("the second time there is room");
+                let rejoined =
+                    stage.rejoin_on(&SystemDisk).await.expect("the second time there is room");
                 stage.require_fresh(&rejoined, master);
             }
         }

@@ -1,7 +1,8 @@
-//! Wraps the mesh for drills: messages wait on a cut link, arrive late on a slow one, and otherwise pass at once.
+//! Wraps the mesh for drills: messages wait on a cut link, arrive late on a slow one, and otherwise
+//! pass at once.
 //!
-//! Dialling needs both directions, as a TCP handshake does. A held message keeps its place: none overtakes it, and none is
-//! lost as long as its connection lives.
+//! Dialling needs both directions, as a TCP handshake does. A held message keeps its place: none
+//! overtakes it, and none is lost as long as its connection lives.
 
 use super::Drill;
 use bytes::Bytes;
@@ -12,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Messages that are on a slow link at one time: a second of a busy append stream. Further ones wait at its beginning.
+/// Messages that are on a slow link at one time: a second of a busy append stream. Further ones
+/// wait at its beginning.
 const IN_FLIGHT_MAX: usize = 4096;
 
 /// A transport to other masters that drills may cut.
@@ -32,7 +34,10 @@ impl GuardedMesh {
 impl MeshTransport for GuardedMesh {
     async fn dial(&self, master: MasterId, address: &Address) -> Result<Link, TransportError> {
         let held = |suffering: &super::Suffering| {
-            suffering.links.get(&master).is_some_and(|link_faults| link_faults.holds_in || link_faults.holds_out)
+            suffering
+                .links
+                .get(&master)
+                .is_some_and(|link_faults| link_faults.holds_in || link_faults.holds_out)
         };
         // The caller has a deadline of its own.
         self.drill.pass(held).await;
@@ -62,8 +67,12 @@ impl MeshListener for GuardedListener {
 fn guard(link: Link, peer: MasterId, drill: &Drill) -> Link {
     let Link { sender, receiver, peer: address } = link;
     let receiver = Receiver { inner: receiver, held: None, peer, drill: drill.clone() };
-    let sender =
-        Sender { link_faults: Forwarding::Short(sender), peer, address: address.clone(), drill: drill.clone() };
+    let sender = Sender {
+        link_faults: Forwarding::Short(sender),
+        peer,
+        address: address.clone(),
+        drill: drill.clone(),
+    };
     Link { sender: Box::new(sender), receiver: Box::new(receiver), peer: address }
 }
 
@@ -82,7 +91,11 @@ impl LinkReceiver for Receiver {
             self.held = Some(self.inner.recv().await?);
         }
         let peer = self.peer;
-        self.drill.pass(|suffering| suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_in)).await;
+        self.drill
+            .pass(|suffering| {
+                suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_in)
+            })
+            .await;
         match self.held.take() {
             Some(message) => Ok(message),
             None => self.inner.recv().await,
@@ -114,24 +127,34 @@ struct Sender {
 impl LinkSender for Sender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         let peer = self.peer;
-        self.drill.pass(|suffering| suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_out)).await;
+        self.drill
+            .pass(|suffering| {
+                suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_out)
+            })
+            .await;
         let delay = self.drill.delay_to(peer);
         if delay > Duration::ZERO
             && let Forwarding::Short(_) = self.link_faults
-            && let Forwarding::Short(inner) = std::mem::replace(&mut self.link_faults, Forwarding::Over)
+            && let Forwarding::Short(inner) =
+                std::mem::replace(&mut self.link_faults, Forwarding::Over)
         {
             let (link_faults, due) = mpsc::channel(IN_FLIGHT_MAX);
-            // It ends once this sender is dropped and what is in flight has arrived, or the link breaks.
+            // It ends once this sender is dropped and what is in flight has arrived, or the link
+            // breaks.
             tokio::spawn(carry(inner, due, self.drill.clone()));
             self.link_faults = Forwarding::Long(link_faults);
         }
-        let closed = |peer: &str| TransportError::Closed { peer: peer.into(), cause: "the link broke".into() };
+        let closed = |peer: &str| TransportError::Closed {
+            peer: peer.into(),
+            cause: "the link broke".into(),
+        };
         match &mut self.link_faults {
             Forwarding::Short(inner) => inner.send(message).await,
             // A link that was slow once stays in order: later messages go behind the earlier ones.
-            Forwarding::Long(link_faults) => {
-                link_faults.send((self.drill.now() + delay, message)).await.map_err(|_| closed(&self.address))
-            }
+            Forwarding::Long(link_faults) => link_faults
+                .send((self.drill.now() + delay, message))
+                .await
+                .map_err(|_| closed(&self.address)),
             Forwarding::Over => Err(closed(&self.address)),
         }
     }

@@ -41,7 +41,11 @@ fn link_faults() -> (Drill, Link, mpsc::Receiver<Bytes>, mpsc::Sender<Bytes>) {
     let drill = Drill::new(Arc::new(SystemClock::new()));
     let (out, arrives) = mpsc::channel(64);
     let (tells, hear) = mpsc::channel(64);
-    let link = Link { sender: Box::new(Mouth(out)), receiver: Box::new(LeaderContact(hear)), peer: "m2".into() };
+    let link = Link {
+        sender: Box::new(Mouth(out)),
+        receiver: Box::new(LeaderContact(hear)),
+        peer: "m2".into(),
+    };
     let link = guard(link, PEER, &drill);
     drill.with(|active_faults, now| active_faults.begin("d", "t", 60_000, now)).expect("free");
     (drill, link, arrives, tells)
@@ -65,7 +69,10 @@ async fn what_a_cut_holds_back_arrives_in_order_when_it_ends() {
 
     strike(&drill, cut(Direction::Out), 60_000);
     tells.send(Bytes::from_static(b"heard")).await.expect("open");
-    let heard = tokio::time::timeout(SOON, link.receiver.recv()).await.expect("it still hears").expect("open");
+    let heard = tokio::time::timeout(SOON, link.receiver.recv())
+        .await
+        .expect("it still hears")
+        .expect("open");
     assert_eq!(&heard[..], b"heard");
     let said = tokio::spawn(async move {
         for word in ["2", "3"] {
@@ -87,10 +94,16 @@ async fn a_cancelled_wait_for_what_a_cut_holds_back_loses_nothing_and_the_dead_m
     let (drill, mut link, _arrives, tells) = link_faults();
     strike(&drill, cut(Direction::In), 400);
     tells.send(Bytes::from_static(b"word")).await.expect("open");
-    assert!(tokio::time::timeout(MEANWHILE, link.receiver.recv()).await.is_err(), "it hears nothing");
+    assert!(
+        tokio::time::timeout(MEANWHILE, link.receiver.recv()).await.is_err(),
+        "it hears nothing"
+    );
     let stop = tokio_util::sync::CancellationToken::new();
     let following = tokio::spawn(drill.clone().follow(stop.clone()));
-    let heard = tokio::time::timeout(SOON, link.receiver.recv()).await.expect("reverted by itself").expect("open");
+    let heard = tokio::time::timeout(SOON, link.receiver.recv())
+        .await
+        .expect("reverted by itself")
+        .expect("open");
     assert_eq!(&heard[..], b"word");
     assert_eq!(drill.with(|active_faults, _| active_faults.reverted_alone()), 1);
     stop.cancel();
@@ -105,7 +118,10 @@ async fn a_slow_link_delays_every_message_by_the_same_and_keeps_their_order() {
     for number in 0..20_u8 {
         link.sender.send(Bytes::copy_from_slice(&[number])).await.expect("open");
     }
-    assert!(drill.now() - began < Duration::from_secs(3), "they are in flight together, not one after the other");
+    assert!(
+        drill.now() - began < Duration::from_secs(3),
+        "they are in flight together, not one after the other"
+    );
     drill.with(|active_faults, now| active_faults.revert("d", now)).expect("it has the lease");
     link.sender.send(Bytes::copy_from_slice(&[20])).await.expect("open");
     for number in 0..21_u8 {

@@ -1,7 +1,8 @@
-//! How long voters have been out of reach, and who votes in the place of one that is gone. Pure: time comes in.
+//! How long voters have been out of reach, and who votes in the place of one that is gone. Pure:
+//! time comes in.
 //!
-//! Off unless the setting `auto_replace` says otherwise: a machine that comes back after an hour is no news to an operator who
-//! meant to restart it.
+//! Off unless the setting `auto_replace` says otherwise: a machine that comes back after an hour is
+//! no news to an operator who meant to restart it.
 
 use super::LAG_MAX;
 use super::reconcile::View;
@@ -12,7 +13,8 @@ use saltern_wire::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A leader that did not look for so long stood still itself: what it remembers of others says nothing any more.
+/// A leader that did not look for so long stood still itself: what it remembers of others says
+/// nothing any more.
 const OWN_GAP_MAX: Duration = Duration::from_secs(5);
 
 /// Since when members have been out of reach, in the leader's monotonic time.
@@ -24,7 +26,12 @@ pub struct Absences {
 
 impl Absences {
     /// Takes a look at `now`: of `members`, those in `reachable` answered their last probe.
-    pub fn handle_look(&mut self, members: &BTreeSet<MasterId>, reachable: &BTreeSet<MasterId>, now: Duration) {
+    pub fn handle_look(
+        &mut self,
+        members: &BTreeSet<MasterId>,
+        reachable: &BTreeSet<MasterId>,
+        now: Duration,
+    ) {
         if self.looked.is_some_and(|looked| now.saturating_sub(looked) > OWN_GAP_MAX) {
             self.since.clear();
         }
@@ -46,8 +53,9 @@ impl Absences {
     }
 }
 
-/// The master list in which a learner votes in the place of a voter that has been gone for too long, and what people are told.
-/// `None` if no voter is to be replaced, or no learner can replace it.
+/// The master list in which a learner votes in the place of a voter that has been gone for too
+/// long, and what people are told. `None` if no voter is to be replaced, or no learner can replace
+/// it.
 pub fn replacement(
     view: &View<'_>,
     settings: &Settings,
@@ -76,9 +84,14 @@ pub fn replacement(
             && record.state == MasterState::Active
             && keeps_up(record)
     };
-    // One that was to vote all along, and found no place, goes before one that an operator keeps as a learner.
-    let successor =
-        view.master_list.masters.iter().filter(fits).min_by_key(|record| (record.role == Role::Learner, record.id))?;
+    // One that was to vote all along, and found no place, goes before one that an operator keeps as
+    // a learner.
+    let successor = view
+        .master_list
+        .masters
+        .iter()
+        .filter(fits)
+        .min_by_key(|record| (record.role == Role::Learner, record.id))?;
     let mut after = view.group.voters.clone();
     after.remove(&gone.id);
     after.insert(successor.id);

@@ -1,6 +1,6 @@
 //! A voter is replaced only if it is wanted, after its time, and by one that fits.
 
-use super::super::tests::{master_list, group, ids, set};
+use super::super::tests::{group, ids, master_list, set};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -17,7 +17,13 @@ fn replaced(settings: &Settings, seconds: u32, wanted: &MasterList) -> Option<Ve
     for at in 0..=seconds {
         absences.handle_look(&group.voters, &alive, SECOND * at);
     }
-    let view = View { own: MasterId(1), master_list: wanted, group: &group, reachable: &alive, far: &ids(&[]) };
+    let view = View {
+        own: MasterId(1),
+        master_list: wanted,
+        group: &group,
+        reachable: &alive,
+        far: &ids(&[]),
+    };
     let (next, _) = replacement(&view, settings, &absences, SECOND * seconds)?;
     assert_eq!(next.version, wanted.version + 1);
     Some(next.masters.iter().map(|master| (master.id.0, master.role)).collect())
@@ -30,7 +36,11 @@ fn a_dead_voter_gives_its_vote_to_a_learner_of_its_region_and_only_if_wanted() {
     assert_eq!(replaced(&settings(), 60, &wanted), Some(expect));
     assert_eq!(replaced(&settings(), 59, &wanted), None, "it may come back");
     assert_eq!(replaced(&Settings { auto_replace: false, ..settings() }, 600, &wanted), None);
-    assert_eq!(replaced(&Settings { min_voters: 4, ..settings() }, 60, &wanted), None, "three would answer");
+    assert_eq!(
+        replaced(&Settings { min_voters: 4, ..settings() }, 60, &wanted),
+        None,
+        "three would answer"
+    );
     let mut elsewhere = wanted;
     set(&mut elsewhere, 4, |master| master.region = "us".into());
     assert_eq!(replaced(&settings(), 60, &elsewhere), None, "it is of another region");
@@ -47,5 +57,9 @@ fn absence_counts_anew_after_one_answer_or_a_stall_of_the_leader() {
     absences.handle_look(&all, &alive, SECOND * 32);
     assert_eq!(absences.lasting(MasterId(2), SECOND * 33), Some(SECOND));
     absences.handle_look(&all, &alive, SECOND * 600);
-    assert_eq!(absences.lasting(MasterId(2), SECOND * 600), Some(Duration::ZERO), "it was the leader that was away");
+    assert_eq!(
+        absences.lasting(MasterId(2), SECOND * 600),
+        Some(Duration::ZERO),
+        "it was the leader that was away"
+    );
 }

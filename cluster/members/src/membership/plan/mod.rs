@@ -1,5 +1,5 @@
-//! What a change of the masters would do, worked out before anything is done. Pure: the same answer is what an operator is
-//! shown and what a master refuses by.
+//! What a change of the masters would do, worked out before anything is done. Pure: the same answer
+//! is what an operator is shown and what a master refuses by.
 
 use super::LAG_MAX;
 use saltern_wire::MasterId;
@@ -31,7 +31,8 @@ pub struct Situation<'a> {
 pub struct Plan {
     /// What people read.
     pub view: MemberPlan,
-    /// The master list to put in place, not signed yet. `None`: nothing is to be done, or it is refused.
+    /// The master list to put in place, not signed yet. `None`: nothing is to be done, or it is
+    /// refused.
     pub next: Option<MasterList>,
 }
 
@@ -47,7 +48,8 @@ impl Situation<'_> {
     /// The master of this name or number.
     pub fn find(&self, wanted: &str) -> Result<&MasterRecord, NoSuchMaster> {
         let named = self.master_list.masters.iter().find(|master| master.name == wanted);
-        let numbered = || self.master_list.masters.iter().find(|master| master.id.to_string() == wanted);
+        let numbered =
+            || self.master_list.masters.iter().find(|master| master.id.to_string() == wanted);
         named.or_else(numbered).ok_or_else(|| NoSuchMaster {
             wanted: wanted.into(),
             known: self.names(self.master_list.masters.iter().map(|master| master.id)).join(", "),
@@ -74,7 +76,9 @@ impl Situation<'_> {
 
     /// Voters as they will be once everything is done that the master list wants already.
     fn decided(&self) -> BTreeSet<MasterId> {
-        let stays = |id: &&MasterId| self.master_list.master(**id).is_some_and(|record| record.role == Role::Voter);
+        let stays = |id: &&MasterId| {
+            self.master_list.master(**id).is_some_and(|record| record.role == Role::Voter)
+        };
         self.voters.iter().filter(stays).copied().collect()
     }
 
@@ -85,7 +89,11 @@ impl Situation<'_> {
     }
 
     fn names(&self, ids: impl IntoIterator<Item = MasterId>) -> Vec<String> {
-        let name = |id| self.master_list.master(id).map_or_else(|| format!("master {id}"), |record| record.name.clone());
+        let name = |id| {
+            self.master_list
+                .master(id)
+                .map_or_else(|| format!("master {id}"), |record| record.name.clone())
+        };
         ids.into_iter().map(name).collect()
     }
 
@@ -101,7 +109,9 @@ impl Situation<'_> {
             name: wanted.into(),
             master_list: (self.master_list.generation, self.master_list.version),
             steps: Vec::new(),
-            warnings: vec![format!("the cluster has no master {wanted:?} (any more); there are {known}")],
+            warnings: vec![format!(
+                "the cluster has no master {wanted:?} (any more); there are {known}"
+            )],
             refused: None,
             voters: (names.clone(), names),
             tolerance: (tolerance, tolerance),
@@ -137,20 +147,22 @@ impl<'a> Draft<'a> {
         if subject.role == Role::Voter && votes {
             return;
         }
-        let wanted = self.situation.master_list.masters.iter().filter(|master| master.role == Role::Voter);
+        let wanted =
+            self.situation.master_list.masters.iter().filter(|master| master.role == Role::Voter);
         let others = wanted.filter(|master| master.id != subject.id).count();
         if others >= VOTERS_MAX {
             let cause = format!(
-                "{others} masters vote or will vote, and {VOTERS_MAX} is the limit: more would make every write wait for \
-                 more disks. Demote one first"
+                "{others} masters vote or will vote, and {VOTERS_MAX} is the limit: \
+                 more would make every write wait for more disks. Demote one first"
             );
             return self.refuse(cause);
         }
         if !self.situation.reachable.contains(&subject.id) {
             let before = self.tolerance_before();
             let cause = format!(
-                "{name} does not answer, and a voter that does not answer makes the majority larger without helping to \
-                 reach it ({} voters, {before} of them may die now). Start it, then ask again",
+                "{name} does not answer, and a voter that does not answer makes the majority \
+                 larger without helping to reach it ({} voters, {before} of them may die now). \
+                 Start it, then ask again",
                 self.after.len()
             );
             return self.refuse(cause);
@@ -168,8 +180,10 @@ impl<'a> Draft<'a> {
         if self.after.len().is_multiple_of(2) {
             let even = self.after.len();
             let odd = self.after.len() - 1;
-            self.warnings
-                .push(format!("{even} voters bear the loss of no more masters than {odd}; an odd number is better"));
+            self.warnings.push(format!(
+                "{even} voters bear the loss of no more masters than {odd}; \
+                 an odd number is better"
+            ));
         }
         // Repeating the request while the learner catches up changes nothing.
         if subject.role != Role::Voter {
@@ -189,7 +203,8 @@ impl<'a> Draft<'a> {
         }
         self.hand_over();
         self.steps.push(format!(
-            "{name} votes no more; it stays as a learner that publishes, takes sessions and serves reads"
+            "{name} votes no more; it stays as a learner that publishes, \
+             takes sessions and serves reads"
         ));
         if subject.role != Role::Learner {
             self.replace(|record| record.role = Role::Learner);
@@ -202,28 +217,39 @@ impl<'a> Draft<'a> {
         self.after.remove(&subject.id);
         if self.situation.master_list.masters.len() == 1 {
             return self.refuse(format!(
-                "{name} is the only master: without it there is no cluster. Let another one join first"
+                "{name} is the only master: without it there is no cluster. \
+                 Let another one join first"
             ));
         }
         if !self.bears("removed") {
             return;
         }
         self.hand_over();
-        self.steps.push(format!("the master list that minions obey no longer names {name}: it is no longer trusted"));
+        self.steps.push(format!(
+            "the master list that minions obey no longer names {name}: it is no longer trusted"
+        ));
         if self.situation.voters.contains(&subject.id) {
             self.steps.push(format!("{name} leaves the voters"));
         }
         if self.situation.reachable.contains(&subject.id) {
             let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
-            self.steps.push(format!("{name} ends by itself; its {minions} minions go to other masters"));
+            self.steps
+                .push(format!("{name} ends by itself; its {minions} minions go to other masters"));
             if minions > 0 && subject.state != MasterState::Draining {
-                self.warnings
-                    .push(format!("{minions} minions are attached to {name}: drain it first to move them one by one"));
+                self.warnings.push(format!(
+                    "{minions} minions are attached to {name}: drain it first to move them one by \
+                     one"
+                ));
             }
         } else {
-            self.steps.push(format!("{name} does not answer; when it comes back it is refused, and ends"));
+            self.steps.push(format!(
+                "{name} does not answer; when it comes back it is refused, and ends"
+            ));
         }
-        self.steps.push("the remaining masters get a new state secret; join tokens that were not used yet end".into());
+        self.steps.push(
+            "the remaining masters get a new state secret; join tokens that were not used yet end"
+                .into(),
+        );
         let mut next = self.successor();
         next.retire(subject.id);
         self.next = Some(next);
@@ -235,8 +261,9 @@ impl<'a> Draft<'a> {
         match subject.state {
             MasterState::Draining => return,
             MasterState::Joining => {
-                return self
-                    .refuse(format!("{name} is still joining: it has no minions to give away. Wait, or remove it"));
+                return self.refuse(format!(
+                    "{name} is still joining: it has no minions to give away. Wait, or remove it"
+                ));
             }
             MasterState::Active => {}
         }
@@ -247,17 +274,19 @@ impl<'a> Draft<'a> {
         };
         if !self.situation.master_list.masters.iter().any(|record| takes(&record)) {
             let cause = format!(
-                "no other master is active and answers: the minions of {name} would have nowhere to go. Start another one, \
-                 or undrain one"
+                "no other master is active and answers: the minions of {name} would have nowhere \
+                 to go. Start another one, or undrain one"
             );
             return self.refuse(cause);
         }
         self.hand_over();
         let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
         self.steps.push(format!(
-            "{name} asks its {minions} minions to move, one after the other; new ones prefer other masters"
+            "{name} asks its {minions} minions to move, one after the other; \
+             new ones prefer other masters"
         ));
-        self.steps.push(format!("{name} stays a member: it can be stopped, or taken back with undrain"));
+        self.steps
+            .push(format!("{name} stays a member: it can be stopped, or taken back with undrain"));
         self.replace(|record| record.state = MasterState::Draining);
     }
 
@@ -280,27 +309,31 @@ impl<'a> Draft<'a> {
         let answer = self.after.intersection(&self.situation.reachable).count();
         if all == 0 {
             self.refuse(format!(
-                "{name} is the only voter: without it nothing commits. Promote another master first, or let one join"
+                "{name} is the only voter: without it nothing commits. \
+                 Promote another master first, or let one join"
             ));
             return false;
         }
         if answer < need {
             let dead = self.after.difference(&self.situation.reachable).copied();
             let silent = self.situation.names(dead).join(", ");
-            let remedy = if self.change == MemberChange::Remove { "remove" } else { "remove or demote" };
+            let remedy =
+                if self.change == MemberChange::Remove { "remove" } else { "remove or demote" };
             self.refuse(format!(
-                "with {name} {what}, {answer} of {all} voters answer and {need} are needed: writes would stop. Bring {silent} \
-                 back first, or {remedy} {silent} instead"
+                "with {name} {what}, {answer} of {all} voters answer and {need} are needed: \
+                 writes would stop. Bring {silent} back first, or {remedy} {silent} instead"
             ));
             return false;
         }
-        let lagging = self.situation.names(self.after.intersection(&self.situation.lack_files).copied());
-        // A master that lags itself may go while another voter has everything: it may be the one that cannot catch up.
+        let lagging =
+            self.situation.names(self.after.intersection(&self.situation.lack_files).copied());
+        // A master that lags itself may go while another voter has everything: it may be the one
+        // that cannot catch up.
         let enough = if self.situation.lack_files.contains(&self.subject.id) { 1 } else { need };
         if answer - lagging.len() < enough {
             self.refuse(format!(
-                "with {name} {what}, {} of {all} voters have every revision of files and {need} are needed. Wait until `saltern \
-                 cluster status` shows that {} caught up",
+                "with {name} {what}, {} of {all} voters have every revision of files and {need} \
+                 are needed. Wait until `saltern cluster status` shows that {} caught up",
                 answer - lagging.len(),
                 lagging.join(", ")
             ));
@@ -309,14 +342,17 @@ impl<'a> Draft<'a> {
         if self.tolerance_after() < self.tolerance_before() {
             let before = self.tolerance_before();
             let after = self.tolerance_after();
-            self.warnings.push(format!("the cluster bears the loss of {after} more voters instead of {before}"));
+            self.warnings.push(format!(
+                "the cluster bears the loss of {after} more voters instead of {before}"
+            ));
         }
         true
     }
 
     fn hand_over(&mut self) {
         if self.situation.leader == Some(self.subject.id) {
-            self.steps.push(format!("{} leads now: it hands leadership over first", self.subject.name));
+            self.steps
+                .push(format!("{} leads now: it hands leadership over first", self.subject.name));
         }
     }
 
@@ -347,12 +383,16 @@ impl<'a> Draft<'a> {
     fn finish(self) -> Plan {
         let before = self.situation.names(self.situation.decided());
         let tolerance = (self.tolerance_before(), self.tolerance_after());
-        let (steps, next) = if self.refused.is_some() { (Vec::new(), None) } else { (self.steps, self.next) };
+        let (steps, next) =
+            if self.refused.is_some() { (Vec::new(), None) } else { (self.steps, self.next) };
         let view = MemberPlan {
             change: self.change,
             master: self.subject.id,
             name: self.subject.name.clone(),
-            master_list: (self.situation.master_list.generation, self.situation.master_list.version),
+            master_list: (
+                self.situation.master_list.generation,
+                self.situation.master_list.version,
+            ),
             steps,
             warnings: self.warnings,
             refused: self.refused,

@@ -1,6 +1,6 @@
 //! What would lose the quorum is refused with its numbers; what is so already is left alone.
 
-use super::super::tests::{master_list, ids, set};
+use super::super::tests::{ids, master_list, set};
 use super::*;
 
 fn situation<'a>(master_list: &'a MasterList, voters: &[u64], reachable: &[u64]) -> Situation<'a> {
@@ -31,18 +31,29 @@ fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
     for change in [MemberChange::Demote, MemberChange::Remove] {
         let plan = planned(&one_dead, change, "m2");
         let cause = refused(&plan);
-        assert!(cause.contains("1 of 2 voters answer and 2 are needed") && cause.contains("Bring m3 back"), "{cause}");
+        assert!(
+            cause.contains("1 of 2 voters answer and 2 are needed")
+                && cause.contains("Bring m3 back"),
+            "{cause}"
+        );
     }
     let plan = planned(&one_dead, MemberChange::Remove, "m3");
     assert_eq!(plan.view.tolerance, (0, 0));
     assert_eq!(plan.next.expect("the dead one may go").masters.len(), 2);
 
     let one = master_list(&[1], &[]);
-    assert!(refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Demote, "m1")).contains("only voter"));
-    assert!(refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Remove, "m1")).contains("only master"));
+    assert!(
+        refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Demote, "m1"))
+            .contains("only voter")
+    );
+    assert!(
+        refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Remove, "m1"))
+            .contains("only master")
+    );
     let with_learner = master_list(&[1], &[2]);
     assert!(
-        refused(&planned(&situation(&with_learner, &[1], &[1, 2]), MemberChange::Remove, "m1")).contains("only voter")
+        refused(&planned(&situation(&with_learner, &[1], &[1, 2]), MemberChange::Remove, "m1"))
+            .contains("only voter")
     );
 }
 
@@ -51,9 +62,15 @@ fn the_way_up_and_down_says_what_the_cluster_bears() {
     let wanted = master_list(&[1, 2, 3, 4], &[5]);
     let all = situation(&wanted, &[1, 2, 3, 4], &[1, 2, 3, 4, 5]);
     let up = planned(&all, MemberChange::Promote, "m5");
-    assert_eq!((up.view.tolerance, up.view.voters.1.len(), up.view.master_list), ((1, 2), 5, (1, 7)));
+    assert_eq!(
+        (up.view.tolerance, up.view.voters.1.len(), up.view.master_list),
+        ((1, 2), 5, (1, 7))
+    );
     let next = up.next.expect("a directory");
-    assert_eq!((next.version, next.master(MasterId(5)).map(|master| master.role)), (8, Some(Role::Voter)));
+    assert_eq!(
+        (next.version, next.master(MasterId(5)).map(|master| master.role)),
+        (8, Some(Role::Voter))
+    );
     let down = planned(&all, MemberChange::Demote, "m1");
     assert_eq!(down.view.tolerance, (1, 1));
     assert!(down.view.steps[0].contains("hands leadership over first"), "{:?}", down.view.steps);
@@ -65,7 +82,11 @@ fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
     let plan = planned(&situation(&wanted, &[1, 2], &[1, 2]), MemberChange::Promote, "3");
     assert!(refused(&plan).contains("m3 does not answer"), "{plan:?}");
     let full = master_list(&[1, 2, 3, 4, 5], &[6]);
-    let plan = planned(&situation(&full, &[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5, 6]), MemberChange::Promote, "m6");
+    let plan = planned(
+        &situation(&full, &[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5, 6]),
+        MemberChange::Promote,
+        "m6",
+    );
     assert!(refused(&plan).contains("5 is the limit"), "{plan:?}");
 }
 
@@ -82,7 +103,10 @@ fn a_repeated_change_is_done_already() {
         (MemberChange::Remove, "m9"),
     ] {
         let plan = planned(&all, change, master);
-        assert!(plan.next.is_none() && plan.view.refused.is_none() && plan.view.steps.is_empty(), "{change}: {plan:?}");
+        assert!(
+            plan.next.is_none() && plan.view.refused.is_none() && plan.view.steps.is_empty(),
+            "{change}: {plan:?}"
+        );
     }
     let error = all.plan(MemberChange::Demote, "m9").expect_err("unknown").to_string();
     assert!(error.contains("m1, m2, m3"), "{error}");

@@ -41,7 +41,11 @@ impl Step {
             Self::Remove(gone) if voters.contains(gone) => {
                 Some(voters.iter().copied().filter(|id| id != gone).collect())
             }
-            Self::Settle | Self::HandOver { .. } | Self::Remove(_) | Self::AddLearner(_) | Self::Activate(_) => None,
+            Self::Settle
+            | Self::HandOver { .. }
+            | Self::Remove(_)
+            | Self::AddLearner(_)
+            | Self::Activate(_) => None,
         }
     }
 }
@@ -53,7 +57,10 @@ pub fn bears(voters: &BTreeSet<MasterId>, reachable: &BTreeSet<MasterId>) -> Res
     if !voters.is_empty() && answer >= need {
         return Ok(());
     }
-    Err(format!("of {} voters that would remain {answer} answer and {need} are needed", voters.len()))
+    Err(format!(
+        "of {} voters that would remain {answer} answer and {need} are needed",
+        voters.len()
+    ))
 }
 
 /// What the leader knows.
@@ -76,8 +83,8 @@ pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
     if view.group.joint {
         return Ok(Some(Step::Settle));
     }
-    // Removals come first: a voter that is gone for ever only makes the majority larger, so that the group never bears
-    // less for its removal than before.
+    // Removals come first: a voter that is gone for ever only makes the majority larger, so that
+    // the group never bears less for its removal than before.
     if let Some(step) = view.let_go()? {
         return Ok(Some(step));
     }
@@ -90,8 +97,8 @@ pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
     Ok(view.take_in())
 }
 
-/// The best voter to lead in the place of `own`: one that keeps up, answers, stays and has most of the log. `None` if there
-/// is none.
+/// The best voter to lead in the place of `own`: one that keeps up, answers, stays and has most of
+/// the log. `None` if there is none.
 pub fn successor(view: &View<'_>) -> Option<MasterId> {
     let fit = |id: &&MasterId| {
         **id != view.own
@@ -99,7 +106,12 @@ pub fn successor(view: &View<'_>) -> Option<MasterId> {
             && view.keeps_up(**id)
             && view.master_list.master(**id).is_some_and(|record| stays(record))
     };
-    view.group.voters.iter().filter(fit).max_by_key(|id| (view.matched(**id), std::cmp::Reverse(**id))).copied()
+    view.group
+        .voters
+        .iter()
+        .filter(fit)
+        .max_by_key(|id| (view.matched(**id), std::cmp::Reverse(**id)))
+        .copied()
 }
 
 fn stays(record: &MasterRecord) -> bool {
@@ -118,10 +130,13 @@ impl View<'_> {
     /// The first member that the master list does not name.
     fn let_go(&self) -> Result<Option<Step>, String> {
         let members = self.group.voters.iter().chain(&self.group.learners);
-        let Some(gone) = members.copied().find(|id| self.master_list.master(*id).is_none()) else { return Ok(None) };
+        let Some(gone) = members.copied().find(|id| self.master_list.master(*id).is_none()) else {
+            return Ok(None);
+        };
         if gone == self.own {
             // No master that stays may lead: any other voter is better than one that has left.
-            let any = self.group.voters.iter().find(|id| **id != gone && self.reachable.contains(id));
+            let any =
+                self.group.voters.iter().find(|id| **id != gone && self.reachable.contains(id));
             let successor = successor(self).or(any.copied()).ok_or("no other voter answers")?;
             return Ok(Some(Step::HandOver { successor, why: "it left the master list" }));
         }
@@ -145,12 +160,20 @@ impl View<'_> {
         successor(self).map(|successor| Step::HandOver { successor, why })
     }
 
-    /// One voter less that is to be a learner, one more that has caught up, or one in the place of the other.
+    /// One voter less that is to be a learner, one more that has caught up, or one in the place of
+    /// the other.
     fn settle_voters(&self) -> Result<Option<Step>, String> {
         let role = |id: &MasterId| self.master_list.master(*id).map(|record| record.role);
-        let demoted = self.group.voters.iter().copied().find(|id| *id != self.own && role(id) == Some(Role::Learner));
+        let demoted = self
+            .group
+            .voters
+            .iter()
+            .copied()
+            .find(|id| *id != self.own && role(id) == Some(Role::Learner));
         let room = self.group.voters.len() - usize::from(demoted.is_some()) < VOTERS_MAX;
-        let fit = |id: &MasterId| role(id) == Some(Role::Voter) && self.keeps_up(*id) && !self.far.contains(id);
+        let fit = |id: &MasterId| {
+            role(id) == Some(Role::Voter) && self.keeps_up(*id) && !self.far.contains(id)
+        };
         let promoted = self.group.learners.iter().copied().find(|id| room && fit(id));
         let mut voters = self.group.voters.clone();
         let name = |id: MasterId| self.name(id);
@@ -162,7 +185,8 @@ impl View<'_> {
         };
         demoted.iter().for_each(|old| _ = voters.remove(old));
         voters.extend(promoted);
-        bears(&voters, self.reachable).map_err(|cause| format!("the voters cannot be changed yet ({why}): {cause}"))?;
+        bears(&voters, self.reachable)
+            .map_err(|cause| format!("the voters cannot be changed yet ({why}): {cause}"))?;
         Ok(Some(Step::Voters { voters, why }))
     }
 
@@ -181,7 +205,9 @@ impl View<'_> {
     }
 
     fn name(&self, id: MasterId) -> String {
-        self.master_list.master(id).map_or_else(|| format!("master {id}"), |record| record.name.clone())
+        self.master_list
+            .master(id)
+            .map_or_else(|| format!("master {id}"), |record| record.name.clone())
     }
 }
 

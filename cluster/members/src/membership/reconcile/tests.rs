@@ -1,9 +1,14 @@
-//! The first member that needs something gets one step, and no voter that the quorum needs is removed.
+//! The first member that needs something gets one step, and no voter that the quorum needs is
+//! removed.
 
-use super::super::tests::{master_list, group, ids, set};
+use super::super::tests::{group, ids, master_list, set};
 use super::*;
 
-fn look(master_list: &MasterList, group: &LeaderState, reachable: &[u64]) -> Result<Option<Step>, String> {
+fn look(
+    master_list: &MasterList,
+    group: &LeaderState,
+    reachable: &[u64],
+) -> Result<Option<Step>, String> {
     look_far(master_list, group, reachable, &[])
 }
 
@@ -32,7 +37,8 @@ fn a_joiner_becomes_a_learner_then_a_voter_then_active() {
     far.matched.insert(MasterId(2), Some(10_000 - LAG_MAX - 1));
     assert_eq!(look(&wanted, &far, &[1, 2]), Ok(None), "it catches up");
     assert_eq!(
-        look_far(&wanted, &group(&[1], &[2]), &[1, 2], &[2]).map(|step| matches!(step, Some(Step::Voters { .. }))),
+        look_far(&wanted, &group(&[1], &[2]), &[1, 2], &[2])
+            .map(|step| matches!(step, Some(Step::Voters { .. }))),
         Ok(false)
     );
     assert_eq!(voters(look(&wanted, &group(&[1], &[2]), &[1, 2])), [1, 2]);
@@ -42,7 +48,10 @@ fn a_joiner_becomes_a_learner_then_a_voter_then_active() {
 #[test]
 fn a_demoted_master_is_not_promoted_again_by_itself() {
     assert_eq!(look(&master_list(&[1, 2], &[3]), &group(&[1, 2], &[3]), &[1, 2, 3]), Ok(None));
-    assert_eq!(voters(look(&master_list(&[1, 2], &[3]), &group(&[1, 2, 3], &[]), &[1, 2, 3])), [1, 2]);
+    assert_eq!(
+        voters(look(&master_list(&[1, 2], &[3]), &group(&[1, 2, 3], &[]), &[1, 2, 3])),
+        [1, 2]
+    );
 }
 
 #[test]
@@ -50,7 +59,10 @@ fn the_sixth_master_waits_for_a_place_and_takes_it_in_one_step_with_the_one_who_
     let six = master_list(&[1, 2, 3, 4, 5, 6], &[]);
     assert_eq!(look(&six, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6]), Ok(None));
     let swapped = master_list(&[1, 2, 3, 4, 6], &[5]);
-    assert_eq!(voters(look(&swapped, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6])), [1, 2, 3, 4, 6]);
+    assert_eq!(
+        voters(look(&swapped, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6])),
+        [1, 2, 3, 4, 6]
+    );
 }
 
 #[test]
@@ -82,7 +94,11 @@ fn a_needed_voter_stays_and_a_dead_one_may_go() {
     let three = group(&[1, 2, 3], &[]);
     let cause = look(&wanted, &three, &[1, 3]).expect_err("m2 is dead");
     assert!(cause.contains("1 answer and 2 are needed"), "{cause}");
-    assert_eq!(look(&wanted, &three, &[1, 2]), Ok(Some(Step::Remove(MasterId(3)))), "m3 itself is dead");
+    assert_eq!(
+        look(&wanted, &three, &[1, 2]),
+        Ok(Some(Step::Remove(MasterId(3)))),
+        "m3 itself is dead"
+    );
     let cause = look(&master_list(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
     assert!(cause.contains("cannot be changed yet"), "{cause}");
 }
@@ -101,7 +117,11 @@ fn a_step_tells_who_votes_after_it_so_that_they_can_be_asked_first() {
     let demoted = Step::Voters { voters: two.clone(), why: String::new() };
     assert_eq!(demoted.voters_after(&three), Some(two.clone()));
     assert_eq!(Step::Remove(MasterId(3)).voters_after(&three), Some(two.clone()));
-    assert_eq!(Step::Remove(MasterId(4)).voters_after(&three), None, "a learner's vote is not missed");
+    assert_eq!(
+        Step::Remove(MasterId(4)).voters_after(&three),
+        None,
+        "a learner's vote is not missed"
+    );
     assert_eq!(Step::Settle.voters_after(&three), None);
     // The other one of the two has died since the last probe.
     let refused = bears(&two, &ids(&[1])).expect_err("one of two is no majority");

@@ -1,9 +1,10 @@
 //! What the loss of some masters would mean. Pure: members, distances and timing come in.
 //!
-//! **What it knows.** Whether the voters that are left are a majority of all; who of them may lead; how far the nearest majority
-//! is away from each, which is how long a commit takes beside the disks' syncs; and how long Raft's timing takes to notice
-//! and to elect. **What it cannot know:** which of several masters wins an election (the one whose timer runs out first, and
-//! timers are drawn), and whether the leader dies at once or goes silent; it says so.
+//! **What it knows.** Whether the voters that are left are a majority of all; who of them may lead;
+//! how far the nearest majority is away from each, which is how long a commit takes beside the
+//! disks' syncs; and how long Raft's timing takes to notice and to elect. **What it cannot know:**
+//! which of several masters wins an election (the one whose timer runs out first, and timers are
+//! drawn), and whether the leader dies at once or goes silent; it says so.
 
 use saltern_consensus::mesh::latency::pair;
 use saltern_wire::MasterId;
@@ -61,7 +62,9 @@ pub enum Loss {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LossError {
     /// Nothing was named.
-    #[error("say what would be lost: region:NAME, zone:NAME or a master's name; several with commas")]
+    #[error(
+        "say what would be lost: region:NAME, zone:NAME or a master's name; several with commas"
+    )]
     Nothing,
     /// It is none of the three.
     #[error("{0:?} is no loss: write region:NAME, zone:NAME or a master's name")]
@@ -81,7 +84,8 @@ pub enum LossError {
 impl Loss {
     /// Reads `region:eu,zone:eu-1,m4`.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, LossError> {
-        let words: Vec<&str> = text.split(',').map(str::trim).filter(|word| !word.is_empty()).collect();
+        let words: Vec<&str> =
+            text.split(',').map(str::trim).filter(|word| !word.is_empty()).collect();
         if words.is_empty() {
             return Err(LossError::Nothing);
         }
@@ -132,11 +136,17 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
     let is_lost = |member: &Member| losses.iter().any(|loss| loss.means(member));
     let answers = |member: &&Member| member.reachable;
     let before = cluster.outlook(&members.iter().filter(answers).collect::<Vec<_>>());
-    let left: Vec<&Member> = members.iter().filter(answers).filter(|member| !is_lost(member)).collect();
+    let left: Vec<&Member> =
+        members.iter().filter(answers).filter(|member| !is_lost(member)).collect();
     let after = cluster.outlook(&left);
-    let leader_lost = cluster.leader.is_none_or(|leader| !left.iter().any(|member| member.id == leader));
+    let leader_lost =
+        cluster.leader.is_none_or(|leader| !left.iter().any(|member| member.id == leader));
     let names = |wanted: &dyn Fn(&Member) -> bool| {
-        members.iter().filter(|member| wanted(member)).map(|member| member.name.clone()).collect::<Vec<_>>()
+        members
+            .iter()
+            .filter(|member| wanted(member))
+            .map(|member| member.name.clone())
+            .collect::<Vec<_>>()
     };
     let voters = members.iter().filter(|member| member.votes).count();
     Ok(Forecast {
@@ -144,17 +154,29 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
         unreachable: names(&|member| !member.reachable && !is_lost(member)),
         voters: figure(voters),
         majority: figure(voters / 2 + 1),
-        write_gap_ms: after.quorum.then(|| if leader_lost { cluster.election_ms(&after) } else { (0, 0) }),
+        write_gap_ms: after
+            .quorum
+            .then(|| if leader_lost { cluster.election_ms(&after) } else { (0, 0) }),
         notes: notes(&before, &after, leader_lost, cluster.preferred_region),
-        minions_moved: members.iter().filter(|member| is_lost(member)).map(|member| member.minions).sum(),
+        minions_moved: members
+            .iter()
+            .filter(|member| is_lost(member))
+            .map(|member| member.minions)
+            .sum(),
         before,
         after,
     })
 }
 
 /// What `losses` mean for files, if a voter that would be left `lags` in them.
-pub fn note_on_files(members: &[Member], losses: &[Loss], lags: impl Fn(MasterId) -> bool) -> Option<String> {
-    let is_left = |member: &&Member| member.votes && member.reachable && !losses.iter().any(|loss| loss.means(member));
+pub fn note_on_files(
+    members: &[Member],
+    losses: &[Loss],
+    lags: impl Fn(MasterId) -> bool,
+) -> Option<String> {
+    let is_left = |member: &&Member| {
+        member.votes && member.reachable && !losses.iter().any(|loss| loss.means(member))
+    };
     let (lagging, whole): (Vec<&Member>, Vec<&Member>) =
         members.iter().filter(is_left).partition(|member| lags(member.id));
     let names: Vec<&str> = lagging.iter().map(|member| member.name.as_str()).collect();
@@ -162,20 +184,26 @@ pub fn note_on_files(members: &[Member], losses: &[Loss], lags: impl Fn(MasterId
         0 => "No voter that is left would have every revision".to_owned(),
         whole => format!("Only {whole} of the voters that are left would have every revision"),
     };
-    (!names.is_empty())
-        .then(|| format!("Lagging in files: {}. {meaning}, and pushes may be refused.", names.join(", ")))
+    (!names.is_empty()).then(|| {
+        format!("Lagging in files: {}. {meaning}, and pushes may be refused.", names.join(", "))
+    })
 }
 
 fn figure(count: usize) -> u32 {
     cast::saturating::<u32>(count)
 }
 
-fn notes(before: &Outlook, after: &Outlook, leader_lost: bool, preferred_region: &str) -> Vec<String> {
+fn notes(
+    before: &Outlook,
+    after: &Outlook,
+    leader_lost: bool,
+    preferred_region: &str,
+) -> Vec<String> {
     let mut notes = Vec::new();
     if before.quorum && !after.quorum {
         notes.push(
-            "Nothing could be written until enough of the lost masters are back; if they never are, `saltern-master recover` \
-             brings back what a survivor holds."
+            "Nothing could be written until enough of the lost masters are back; \
+             if they never are, `saltern-master recover` brings back what a survivor holds."
                 .to_owned(),
         );
     }
@@ -183,12 +211,17 @@ fn notes(before: &Outlook, after: &Outlook, leader_lost: bool, preferred_region:
         let first = "Who is elected first cannot be known: the one whose timer runs out first.";
         let settled = after.leader.is_some();
         notes.push(match settled {
-            true => format!("{first} The region {preferred_region} takes over once it was healthy for the set time."),
+            true => format!(
+                "{first} The region {preferred_region} takes over once it was healthy for the set \
+                 time."
+            ),
             false => first.to_owned(),
         });
     }
     if after.candidates.iter().any(|candidate| candidate.commit_us.is_none()) {
-        notes.push("Some links were not measured often enough yet: ask again in half a minute.".to_owned());
+        notes.push(
+            "Some links were not measured often enough yet: ask again in half a minute.".to_owned(),
+        );
     }
     notes
 }
@@ -211,7 +244,8 @@ impl Cluster<'_> {
         if let Some(leads) = candidates.iter().position(|(id, _)| self.leader == Some(*id)) {
             candidates = vec![candidates.swap_remove(leads)];
         }
-        let candidates: Vec<Candidate> = candidates.into_iter().map(|(_, candidate)| candidate).collect();
+        let candidates: Vec<Candidate> =
+            candidates.into_iter().map(|(_, candidate)| candidate).collect();
         Outlook {
             quorum,
             failure_tolerance: figure(alive.len().saturating_sub(majority)),
@@ -225,15 +259,19 @@ impl Cluster<'_> {
         if let [only] = candidates {
             return Some(only.name.clone());
         }
-        let preferred = candidates.iter().filter(|candidate| candidate.region == self.preferred_region);
-        let fastest = preferred.min_by_key(|candidate| (candidate.commit_us.unwrap_or(u64::MAX), &candidate.name));
+        let preferred =
+            candidates.iter().filter(|candidate| candidate.region == self.preferred_region);
+        let fastest = preferred
+            .min_by_key(|candidate| (candidate.commit_us.unwrap_or(u64::MAX), &candidate.name));
         fastest.map(|candidate| candidate.name.clone())
     }
 
-    /// Round trips of a commit by `leader`: to the farthest of the nearest voters that make a majority with it.
+    /// Round trips of a commit by `leader`: to the farthest of the nearest voters that make a
+    /// majority with it.
     fn commit_us(&self, leader: MasterId, alive: &[&Member], majority: usize) -> Option<u64> {
         let others = alive.iter().filter(|member| member.id != leader);
-        let link = |member: &&Member| self.latencies.get(&pair(leader, member.id)).map(|link| link.p50_us);
+        let link =
+            |member: &&Member| self.latencies.get(&pair(leader, member.id)).map(|link| link.p50_us);
         let mut latencies: Vec<u64> = others.filter_map(link).collect();
         latencies.sort_unstable();
         match majority.saturating_sub(1) {
@@ -242,25 +280,34 @@ impl Cluster<'_> {
         }
     }
 
-    /// How long it takes to notice that the leader is gone and to have another one, in milliseconds: followers wait for the
-    /// leader's lease (the longest silence) and for a timer that is drawn; then come a round for the vote that is asked for
-    /// first, one for the vote, [`SEARCH_ROUNDS`] at most to find where the logs agree, one for the leader's first entry and
-    /// one for the first write, and one more if that came through another master. A split vote adds a draw.
+    /// How long it takes to notice that the leader is gone and to have another one, in
+    /// milliseconds: followers wait for the leader's lease (the longest silence) and for a timer
+    /// that is drawn; then come a round for the vote that is asked for first, one for the vote,
+    /// [`SEARCH_ROUNDS`] at most to find where the logs agree, one for the leader's first entry and
+    /// one for the first write, and one more if that came through another master. A split vote adds
+    /// a draw.
     fn election_ms(&self, after: &Outlook) -> (u64, u64) {
         let Timing { election_ms_min, election_ms_max, .. } = self.timing;
         let commits = || after.candidates.iter().filter_map(|candidate| candidate.commit_us);
         let near = commits().min().unwrap_or(0);
         let far = commits().max().unwrap_or(0);
         let from = election_ms_max + election_ms_min + 2 * near / 1_000;
-        (from, election_ms_max + election_ms_max + (5 + SEARCH_ROUNDS) * far / 1_000 + ELECTION_WORK_MS)
+        (
+            from,
+            election_ms_max
+                + election_ms_max
+                + (5 + SEARCH_ROUNDS) * far / 1_000
+                + ELECTION_WORK_MS,
+        )
     }
 }
 
-/// Round trips in which a new leader finds the end of a follower's log: the Raft core halves the entries that are kept, some ten
-/// thousand, until sixteen are left.
+/// Round trips in which a new leader finds the end of a follower's log: the Raft core halves the
+/// entries that are kept, some ten thousand, until sixteen are left.
 const SEARCH_ROUNDS: u64 = 10;
 
-/// What the disks and processors of an election take at most on a machine that is not overloaded, in milliseconds.
+/// What the disks and processors of an election take at most on a machine that is not overloaded,
+/// in milliseconds.
 const ELECTION_WORK_MS: u64 = 250;
 
 #[cfg(test)]

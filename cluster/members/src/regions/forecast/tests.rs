@@ -32,23 +32,31 @@ fn latencies(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
     for one in members {
         for other in members.iter().filter(|other| other.id > one.id) {
             let us = far(&one.region, &other.region) * 1_000;
-            latencies.insert(pair(one.id, other.id), RoundTrip { p50_us: us, p99_us: us, count: 100 });
+            latencies
+                .insert(pair(one.id, other.id), RoundTrip { p50_us: us, p99_us: us, count: 100 });
         }
     }
     latencies
 }
 
-fn told(text: &str, leader: &str, preferred_region: &str, lose: &str) -> Result<Forecast, LossError> {
+fn told(
+    text: &str,
+    leader: &str,
+    preferred_region: &str,
+    lose: &str,
+) -> Result<Forecast, LossError> {
     let members = members(text);
     let leader = members.iter().find(|member| member.name == leader).map(|member| member.id);
     let latencies = latencies(&members);
     let timing = Profile::Geo.timing();
-    let cluster = Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region };
+    let cluster =
+        Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region };
     forecast(&cluster, &Loss::parse_all(lose)?)
 }
 
 const THREE: &str = "eu1 eu voter 10, us1 us voter 20, ap1 ap voter 30";
-const FIVE: &str = "eu1 eu voter 1, eu2 eu voter 1, us1 us voter 1, us2 us voter 1, ap1 ap voter 1, ap2 ap learner 1";
+const FIVE: &str = "eu1 eu voter 1, eu2 eu voter 1, us1 us voter 1, us2 us voter 1, \
+                    ap1 ap voter 1, ap2 ap learner 1";
 
 #[test]
 fn the_loss_of_the_leaders_region_costs_an_election_and_longer_commits() {
@@ -57,10 +65,15 @@ fn the_loss_of_the_leaders_region_costs_an_election_and_longer_commits() {
     assert_eq!(forecast.lost, ["eu1"]);
     assert_eq!((forecast.before.quorum, forecast.before.failure_tolerance), (true, 1));
     assert_eq!(forecast.before.leader.as_deref(), Some("eu1"));
-    assert_eq!(forecast.before.candidates[0].commit_us, Some(80_000), "the nearer one of the two is enough");
+    assert_eq!(
+        forecast.before.candidates[0].commit_us,
+        Some(80_000),
+        "the nearer one of the two is enough"
+    );
     assert_eq!((forecast.after.quorum, forecast.after.failure_tolerance), (true, 0));
     assert_eq!(forecast.after.leader, None, "us1 or ap1");
-    let commits: Vec<_> = forecast.after.candidates.iter().map(|one| (one.name.as_str(), one.commit_us)).collect();
+    let commits: Vec<_> =
+        forecast.after.candidates.iter().map(|one| (one.name.as_str(), one.commit_us)).collect();
     assert_eq!(commits, [("us1", Some(220_000)), ("ap1", Some(220_000))]);
     assert_eq!(forecast.write_gap_ms, Some((1900 + 1500 + 440, 1900 + 1900 + 15 * 220 + 250)));
     assert!(forecast.notes.iter().any(|note| note.contains("timer")), "{:?}", forecast.notes);
@@ -71,7 +84,11 @@ fn the_loss_of_a_follower_is_not_noticed_and_the_leader_stays() {
     let forecast = told(THREE, "eu1", "", "us1").expect("known");
     assert_eq!(forecast.write_gap_ms, Some((0, 0)));
     assert_eq!(forecast.after.leader.as_deref(), Some("eu1"));
-    assert_eq!(forecast.after.candidates[0].commit_us, Some(150_000), "the farther one is needed now");
+    assert_eq!(
+        forecast.after.candidates[0].commit_us,
+        Some(150_000),
+        "the farther one is needed now"
+    );
     assert_eq!(forecast.notes, Vec::<String>::new());
 }
 
@@ -82,7 +99,8 @@ fn without_a_majority_nothing_comes_back_by_itself() {
     assert_eq!((forecast.after.candidates.len(), forecast.after.leader), (0, None));
     assert!(forecast.notes[0].contains("recover"), "{:?}", forecast.notes);
     // One is away already: the loss of another one is too much.
-    let forecast = told("eu1 eu voter 1, us1 us voter 1, ap1 ap voter! 1", "eu1", "", "zone:us-2").expect("known");
+    let forecast = told("eu1 eu voter 1, us1 us voter 1, ap1 ap voter! 1", "eu1", "", "zone:us-2")
+        .expect("known");
     assert_eq!((forecast.before.quorum, forecast.after.quorum), (true, false));
     assert_eq!(forecast.unreachable, ["ap1"]);
 }
@@ -93,19 +111,29 @@ fn the_region_that_is_to_lead_leads_in_the_end() {
     assert!(forecast.after.quorum);
     assert_eq!(forecast.after.leader.as_deref(), Some("us1"));
     assert_eq!(forecast.after.candidates.len(), 3, "the learner is none of them");
-    assert_eq!(forecast.after.candidates[0].commit_us, Some(220_000), "us2 is near, ap1 is needed as well");
+    assert_eq!(
+        forecast.after.candidates[0].commit_us,
+        Some(220_000),
+        "us2 is near, ap1 is needed as well"
+    );
     assert!(forecast.notes[0].contains("The region us takes over"), "{:?}", forecast.notes);
     // The leader was outside of it anyway.
     let forecast = told(FIVE, "eu1", "us", "ap2").expect("known");
-    assert_eq!(forecast.after.leader.as_deref(), Some("eu1"), "it leads on; its handover is no loss's doing");
+    assert_eq!(
+        forecast.after.leader.as_deref(),
+        Some("eu1"),
+        "it leads on; its handover is no loss's doing"
+    );
 }
 
 #[test]
 fn learners_neither_help_nor_hurt() {
-    let forecast = told("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "region:us").expect("known");
+    let forecast =
+        told("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "region:us").expect("known");
     assert_eq!((forecast.after.quorum, forecast.write_gap_ms), (true, Some((0, 0))));
     assert_eq!(forecast.after.candidates[0].commit_us, Some(0), "it is its own majority");
-    let forecast = told("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "a").expect("known");
+    let forecast =
+        told("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "a").expect("known");
     assert!(!forecast.after.quorum);
 }
 
@@ -115,7 +143,8 @@ fn what_was_not_measured_is_not_made_up() {
     let leader = Some(MasterId(1));
     let latencies = BTreeMap::new();
     let timing = Profile::Geo.timing();
-    let cluster = Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region: "" };
+    let cluster =
+        Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region: "" };
     let forecast = forecast(&cluster, &[Loss::Region("eu".into())]).expect("known");
     assert!(forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_none()));
     assert!(forecast.notes.iter().any(|note| note.contains("ask again")), "{:?}", forecast.notes);
@@ -125,7 +154,10 @@ fn what_was_not_measured_is_not_made_up() {
 fn a_loss_that_matches_no_master_is_refused_with_the_known_names() {
     let refused = |lose| told(THREE, "eu1", "", lose).expect_err("no match").to_string();
     assert_eq!(refused("region:mars"), "no master is in region \"mars\"; there are ap, eu, us");
-    assert_eq!(refused("m9"), "no master is in the cluster under the name \"m9\"; there are ap1, eu1, us1");
+    assert_eq!(
+        refused("m9"),
+        "no master is in the cluster under the name \"m9\"; there are ap1, eu1, us1"
+    );
     assert!(refused("planet:x").contains("write region:NAME"));
     assert!(refused("region:").contains("write region:NAME"));
     assert!(refused(" , ").contains("say what would be lost"));

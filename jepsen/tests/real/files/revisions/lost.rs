@@ -15,37 +15,56 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
     let third = push(&world, 1, "third")?;
     let pillar = tempfile::tempdir()?;
     fs::write(pillar.path().join("web.sls"), "port: 8080\n")?;
-    says(&world, 0, &format!("files push --pillar {}", pillar.path().display()), "at revision").await?;
+    says(&world, 0, &format!("files push --pillar {}", pillar.path().display()), "at revision")
+        .await?;
     everywhere(&world, &third).await?;
     let archive = world.dir.path().join("archive");
     save(&world, &[0], &archive)?;
 
-    // The survivor's repository is corrupt but for the first revision. A copy from the other one has the second too.
+    // The survivor's repository is corrupt but for the first revision. A copy from the other one
+    // has the second too.
     world.kill_master(0)?;
     world.kill_master(1)?;
     damage(packs(&world, 0)?.into_iter().filter(|pack| !sound.contains(pack)))?;
     for gone in [&first, &third] {
-        fs::remove_file(repositories(&world, 1).join(format!("files.git/refs/held/{}", gone.commit)))?;
+        fs::remove_file(
+            repositories(&world, 1).join(format!("files.git/refs/held/{}", gone.commit)),
+        )?;
     }
     let other = String::from_utf8(master_command(&world, 1, &["recover", "plan"])?.stdout)?;
-    let other = other.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
+    let other =
+        other.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
     let mut other: serde_json::Value = serde_json::from_str(other)?;
     // As if it were a learner that lags: two voters of two would need no recovery.
     (other["master"], other["last_term"]) = (9.into(), 0.into());
-    let plan = said(&master_command(&world, 0, &["recover", "plan", "--report", &other.to_string()])?);
-    ensure!(plan.contains(&format!("no survivor has the current revision {}", third.commit.short())), "{plan}");
-    ensure!(plan.contains(&format!("{} of files/base is on master-2", second.commit.short())), "{plan}");
+    let plan =
+        said(&master_command(&world, 0, &["recover", "plan", "--report", &other.to_string()])?);
+    ensure!(
+        plan.contains(&format!("no survivor has the current revision {}", third.commit.short())),
+        "{plan}"
+    );
+    ensure!(
+        plan.contains(&format!("{} of files/base is on master-2", second.commit.short())),
+        "{plan}"
+    );
 
     let cluster = other["cluster"].as_str().context("its id")?;
     let key = world.cluster.fleet.root_key();
     let apply = |copy: &str| {
-        let words = [["recover", "apply", "--confirm", cluster], key.each_ref().map(String::as_str)].concat();
-        master_command(&world, 0, &[words.as_slice(), &["--repositories", copy]].concat()).map(|output| said(&output))
+        let words =
+            [["recover", "apply", "--confirm", cluster], key.each_ref().map(String::as_str)]
+                .concat();
+        master_command(&world, 0, &[words.as_slice(), &["--repositories", copy]].concat())
+            .map(|output| said(&output))
     };
     ensure!(apply("mistyped")?.contains("name the directory that holds files.git"));
     let applied = apply(&repositories(&world, 1).to_string_lossy())?;
-    let falls_back = format!("lost its revision {} and is at {}", third.commit.short(), second.commit.short());
-    ensure!(applied.contains(&falls_back) && applied.contains("3 of 4 revisions are whole"), "{applied}");
+    let falls_back =
+        format!("lost its revision {} and is at {}", third.commit.short(), second.commit.short());
+    ensure!(
+        applied.contains(&falls_back) && applied.contains("3 of 4 revisions are whole"),
+        "{applied}"
+    );
     world.start_master(0)?;
     world.cluster.wait_for_serving(0, SETTLE).await?;
     ensure!(current(&world, 0).await? == Some(second.commit) && has(&world, 0, &first));

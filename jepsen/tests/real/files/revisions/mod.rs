@@ -1,4 +1,5 @@
-//! Revisions of files on several masters: they reach a majority before they count, and outlive disks, masters and the cluster.
+//! Revisions of files on several masters: they reach a majority before they count, and outlive
+//! disks, masters and the cluster.
 
 mod lost;
 mod rivals;
@@ -6,7 +7,9 @@ pub mod steps;
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, World, said};
-use steps::{block, current, damage, everywhere, figure, has, push, repositories, says, try_push, unblock};
+use steps::{
+    block, current, damage, everywhere, figure, has, push, repositories, says, try_push, unblock,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revision_reaches_every_master_whatever_happened_to_it() -> anyhow::Result<()> {
@@ -24,7 +27,10 @@ async fn a_frozen_master_catches_up(world: &World) -> anyhow::Result<()> {
     let process = world.cluster.fleet.masters[away].process.as_ref().context("it runs")?;
     ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
     let revision = push(world, (away + 1) % 3, &steps::noise(2 << 20))?;
-    ensure!((0..3).all(|at| has(world, at, &revision) == (at != away)), "it was acknowledged before two had it");
+    ensure!(
+        (0..3).all(|at| has(world, at, &revision) == (at != away)),
+        "it was acknowledged before two had it"
+    );
     process.thaw();
     everywhere(world, &revision).await
 }
@@ -35,17 +41,28 @@ async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow
     says(world, 0, "cluster status -o table", "lags in files").await?;
     says(world, 0, "doctor", "mend that on master-3").await?;
     says(world, 0, "cluster forecast --lose master-2", "Lagging in files: master-3").await?;
-    says(world, 0, "cluster remove master-2 --yes", "1 of 2 voters have every revision of files").await?;
+    says(world, 0, "cluster remove master-2 --yes", "1 of 2 voters have every revision of files")
+        .await?;
     says(world, 2, "files show copy", "does not have the revision").await?;
     let save = format!("snapshot save {}", world.dir.path().join("archive").display());
     says(world, 2, &save, "lacks revisions of files that belong into a backup").await?;
-    ensure!(figure(world, 2, "revisions_missing").await? > 0 && figure(world, 0, "revisions_missing").await? == 0);
+    ensure!(
+        figure(world, 2, "revisions_missing").await? > 0
+            && figure(world, 0, "revisions_missing").await? == 0
+    );
 
     // The log has its quorum, and the files have none.
     block(world, 1)?;
     let refused = try_push(world, 0, "alone")?;
-    ensure!(said(&refused).contains("reached the disks of 1 of the 2 voters"), "{}", said(&refused));
-    ensure!(current(world, 0).await? == Some(revision.commit), "a revision with one copy is current");
+    ensure!(
+        said(&refused).contains("reached the disks of 1 of the 2 voters"),
+        "{}",
+        said(&refused)
+    );
+    ensure!(
+        current(world, 0).await? == Some(revision.commit),
+        "a revision with one copy is current"
+    );
     unblock(world, 1)?;
     unblock(world, 2)?;
     everywhere(world, &push(world, 0, "together again")?).await?;

@@ -1,5 +1,6 @@
-//! Two operators push at once, through two masters. A proxy before each holds the upload back until both have been told which
-//! revision they replace, so that they are rivals however slow the machine is.
+//! Two operators push at once, through two masters. A proxy before each holds the upload back until
+//! both have been told which revision they replace, so that they are rivals however slow the
+//! machine is.
 
 use super::steps::{current, pushed};
 use anyhow::ensure;
@@ -18,7 +19,11 @@ pub async fn two_pushes_leave_one_winner(world: &World) -> anyhow::Result<()> {
     let uploads = Uploads::new(0);
     let (first, second) = tokio::try_join!(push(world, 0, &uploads), push(world, 1, &uploads))?;
     let (won, refused) = if first.status.success() { (first, second) } else { (second, first) };
-    ensure!(refused.status.code() == Some(1) && said(&refused).contains("again"), "{}", said(&refused));
+    ensure!(
+        refused.status.code() == Some(1) && said(&refused).contains("again"),
+        "{}",
+        said(&refused)
+    );
     ensure!(current(world, 2).await? == Some(pushed(&won)?), "the winner is not current");
     Ok(())
 }
@@ -30,7 +35,9 @@ async fn push(world: &World, at: usize, uploads: &Uploads) -> anyhow::Result<Out
     let proxy = UnixListener::bind(&socket)?;
     let mut command = tokio::process::Command::new(&world.cluster.fleet.binaries().cli);
     command.args(["files", "push", "-o", "json"]).arg(tree.path());
-    let mut output = std::pin::pin!(command.env("SALTERN_SERVER", format!("unix://{}", socket.display())).output());
+    let mut output = std::pin::pin!(
+        command.env("SALTERN_SERVER", format!("unix://{}", socket.display())).output()
+    );
     loop {
         tokio::select! {
             output = &mut output => {

@@ -1,4 +1,5 @@
-//! What the tests of revisions do to a cluster, and how they look at it. Disks are read with git itself, not through a master.
+//! What the tests of revisions do to a cluster, and how they look at it. Disks are read with git
+//! itself, not through a master.
 
 use anyhow::{Context, ensure};
 use rand::{Rng, SeedableRng};
@@ -47,7 +48,11 @@ pub fn push(world: &World, at: usize, text: &str) -> anyhow::Result<Revision> {
 }
 
 pub async fn current(world: &World, at: usize) -> anyhow::Result<Option<ObjectId>> {
-    let all = world.cluster.client(at).get::<Vec<EnvironmentView>>("/v1/files/environments", "consistent=true").await?;
+    let all = world
+        .cluster
+        .client(at)
+        .get::<Vec<EnvironmentView>>("/v1/files/environments", "consistent=true")
+        .await?;
     Ok(all.value.first().map(|view| view.current.commit))
 }
 
@@ -58,7 +63,9 @@ pub fn repositories(world: &World, at: usize) -> PathBuf {
 pub fn has(world: &World, at: usize, revision: &Revision) -> bool {
     let mut git = Command::new("git");
     git.env("GIT_DIR", repositories(world, at).join("files.git"));
-    let read = git.args(["cat-file", "blob", &format!("refs/held/{}:files/copy", revision.commit)]).output();
+    let read = git
+        .args(["cat-file", "blob", &format!("refs/held/{}:files/copy", revision.commit)])
+        .output();
     read.is_ok_and(|read| read.status.success() && read.stdout == revision.text.as_bytes())
 }
 
@@ -66,7 +73,13 @@ pub async fn everywhere(world: &World, revision: &Revision) -> anyhow::Result<()
     eventually(async || {
         for (at, master) in world.cluster.fleet.masters.iter().enumerate() {
             let log = || master.process.as_ref().map(|process| process.said()).unwrap_or_default();
-            ensure!(has(world, at, revision), "{} lacks {}:\n{}", master.name, revision.commit, log());
+            ensure!(
+                has(world, at, revision),
+                "{} lacks {}:\n{}",
+                master.name,
+                revision.commit,
+                log()
+            );
         }
         Ok(())
     })
@@ -89,7 +102,11 @@ pub async fn figure(world: &World, at: usize, name: &str) -> anyhow::Result<u64>
     let text = reply.bytes(1 << 22, SETTLE).await.map_err(|error| anyhow::anyhow!("{error:?}"))?;
     let text = String::from_utf8_lossy(&text);
     let line = format!("saltern_files_{name}{{tree=\"files\"}} ");
-    Ok(text.lines().find_map(|found| found.strip_prefix(&line)).with_context(|| format!("no {line}"))?.parse()?)
+    Ok(text
+        .lines()
+        .find_map(|found| found.strip_prefix(&line))
+        .with_context(|| format!("no {line}"))?
+        .parse()?)
 }
 
 /// A master loses its repositories and cannot make new ones: a file stands in their place.
@@ -110,7 +127,10 @@ pub fn unblock(world: &World, at: usize) -> anyhow::Result<()> {
 /// The packs of a master's tree of files.
 pub fn packs(world: &World, at: usize) -> anyhow::Result<Vec<PathBuf>> {
     let entries = fs::read_dir(repositories(world, at).join("files.git/objects/pack"))?.flatten();
-    Ok(entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|end| end == "pack")).collect())
+    Ok(entries
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|end| end == "pack"))
+        .collect())
 }
 
 /// Flips the bits of all objects in `packs`.

@@ -1,4 +1,5 @@
-//! How files get into a cluster, with real git. The tests are transcripts in this directory, with the words of `prelude.sh`:
+//! How files get into a cluster, with real git. The tests are transcripts in this directory, with
+//! the words of `prelude.sh`:
 //!
 //! ```text
 //!   $ a line that succeeds
@@ -34,7 +35,10 @@ impl Site {
             let socket = master.socket();
             let data = master.data();
             let port = fleet.ports().api;
-            prelude += &format!("HOST[{n}]={}:{port} SOCKET[{n}]={socket:?} DATA[{n}]={data:?}; ", master.address);
+            prelude += &format!(
+                "HOST[{n}]={}:{port} SOCKET[{n}]={socket:?} DATA[{n}]={data:?}; ",
+                master.address
+            );
         }
         prelude += &format!("MASTER={:?}; . '{HERE}/prelude.sh'\n", fleet.binaries().master);
         Ok(Self { shell: Shell::of(&world)?, world, prelude })
@@ -43,11 +47,14 @@ impl Site {
     /// Runs the transcript `name` to its end, and reports every line that went wrong.
     pub fn tell(&self, name: &str) -> anyhow::Result<()> {
         let transcript = fs::read_to_string(Path::new(HERE).join(name))?;
-        let mut lines = transcript.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
+        let mut lines =
+            transcript.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
         let mut wrong = String::new();
         while let Some(line) = lines.next() {
-            let parts = Vec::from_iter(std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  "))));
-            let (sign, command) = line.split_once(' ').with_context(|| format!("{name}: {line:?} has no sign"))?;
+            let parts =
+                Vec::from_iter(std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  "))));
+            let (sign, command) =
+                line.split_once(' ').with_context(|| format!("{name}: {line:?} has no sign"))?;
             let command = format!("{}{command}", self.prelude);
             let (as_expected, told) = if sign == "~" {
                 (true, self.shell.until(&command).with_context(|| format!("{name}: {wrong}"))?)
@@ -70,7 +77,10 @@ impl Site {
             self.world.kill_master(number)?;
             let dir = self.world.cluster.fleet.masters[number].config().with_extension("d");
             fs::create_dir_all(&dir)?;
-            fs::copy(self.world.dir.path().join(format!("{}.yaml", number + 1)), dir.join("sources.yaml"))?;
+            fs::copy(
+                self.world.dir.path().join(format!("{}.yaml", number + 1)),
+                dir.join("sources.yaml"),
+            )?;
         }
         (0..3).try_for_each(|number| self.world.start_master(number))?;
         for number in 0..3 {
@@ -87,7 +97,8 @@ async fn what_is_pushed_is_served_by_every_master_or_refused_by_name() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn directories_and_remotes_are_followed_and_their_failures_change_nothing() -> anyhow::Result<()> {
+async fn directories_and_remotes_are_followed_and_their_failures_change_nothing()
+-> anyhow::Result<()> {
     let mut site = Site::up().await?;
     site.tell("configure.txt")?;
     site.restart().await?;

@@ -1,4 +1,5 @@
-//! A listener at a master's address that accepts every connection and never answers as a master would.
+//! A listener at a master's address that accepts every connection and never answers as a master
+//! would.
 
 use anyhow::Context;
 use saltern_lab::fleet::ports::Ports;
@@ -41,7 +42,9 @@ impl Mute {
                     }
                 }
             };
-            let listener = tokio::time::timeout(FREE_WITHIN, bind).await.context("the master's ports are not free")?;
+            let listener = tokio::time::timeout(FREE_WITHIN, bind)
+                .await
+                .context("the master's ports are not free")?;
             let words = match manner {
                 Manner::Silent => Vec::new(),
                 Manner::Greets => greeting(kind),

@@ -1,5 +1,5 @@
-//! Asks a master that wakes up, from the moment it does, and again and again: whatever it calls fresh has to hold what was
-//! committed while it was frozen.
+//! Asks a master that wakes up, from the moment it does, and again and again: whatever it calls
+//! fresh has to hold what was committed while it was frozen.
 
 use anyhow::{Context, ensure};
 use saltern_client::Client;
@@ -40,7 +40,8 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Begins to ask `number`, which is frozen. It has to know that the key of `rejected` was rejected, and of the job `jid`.
+    /// Begins to ask `number`, which is frozen. It has to know that the key of `rejected` was
+    /// rejected, and of the job `jid`.
     pub fn begin(world: &World, number: usize, rejected: &str, jid: JobId) -> Self {
         let socket = world.cluster.fleet.masters[number].socket();
         let ask_at = |place: usize| {
@@ -71,12 +72,15 @@ async fn ask(socket: PathBuf, query: &'static str, rejected: String, jid: JobId)
     let clock = SystemClock::new();
     let began = clock.monotonic();
     while clock.monotonic() < began + if seen.fresh == 0 { SETTLE } else { WATCHED } {
-        // A client of its own for each question: one that saw an answer asks for nothing older than that.
-        let client = || Client::new(vec![Server::Unix(socket.clone())], Arc::new(SystemEntropy), None);
+        // A client of its own for each question: one that saw an answer asks for nothing older than
+        // that.
+        let client =
+            || Client::new(vec![Server::Unix(socket.clone())], Arc::new(SystemEntropy), None);
         let keys = client().get::<Vec<KeyView>>("/v1/keys", query).await.ok();
         let took = clock.monotonic() - began;
         seen.take(keys, query, took, |keys| {
-            keys.iter().any(|key| key.minion.as_str() == rejected && key.state == KeyState::Rejected)
+            keys.iter()
+                .any(|key| key.minion.as_str() == rejected && key.state == KeyState::Rejected)
         });
         let jobs = client().get::<JobPage>("/v1/jobs", query).await.ok();
         let took = clock.monotonic() - began;
@@ -86,7 +90,13 @@ async fn ask(socket: PathBuf, query: &'static str, rejected: String, jid: JobId)
 }
 
 impl Seen {
-    fn take<T>(&mut self, answer: Option<Answer<T>>, query: &str, after: Duration, holds: impl Fn(&T) -> bool) {
+    fn take<T>(
+        &mut self,
+        answer: Option<Answer<T>>,
+        query: &str,
+        after: Duration,
+        holds: impl Fn(&T) -> bool,
+    ) {
         let Some(answer) = answer else {
             self.refused += 1;
             return;
@@ -98,7 +108,11 @@ impl Seen {
         }
         self.fresh += 1;
         if !holds(&answer.value) {
-            self.wrong.push(format!("after {} ms, {query:?}, revision {}", after.as_millis(), answer.revision));
+            self.wrong.push(format!(
+                "after {} ms, {query:?}, revision {}",
+                after.as_millis(),
+                answer.revision
+            ));
         }
     }
 }

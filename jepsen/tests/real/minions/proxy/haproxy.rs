@@ -1,7 +1,9 @@
-//! Debian's HAProxy, with the configurations that the runbook ships, between the masters and everything else.
+//! Debian's HAProxy, with the configurations that the runbook ships, between the masters and
+//! everything else.
 //!
-//! Every master, every minion and the proxy has a network namespace. The bridge drops all packets between the masters and the
-//! hosts that are outside, among them the test itself, which acts as the operator.
+//! Every master, every minion and the proxy has a network namespace. The bridge drops all packets
+//! between the masters and the hosts that are outside, among them the test itself, which acts as
+//! the operator.
 
 use crate::support::namespace;
 use crate::support::shell::Shell;
@@ -32,17 +34,26 @@ const INSIDE: usize = 0;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
     if !namespace::is_inside() {
-        return namespace::run_inside("-mn", "minions::proxy::haproxy::failover_works_through_forwarded_addresses");
+        return namespace::run_inside(
+            "-mn",
+            "minions::proxy::haproxy::failover_works_through_forwarded_addresses",
+        );
     }
     let masters = format!("master: ['{PROXY}:14506', '{PROXY}:24506', '{PROXY}:34506']\n");
-    let ports = format!("publish_port: {{'{PROXY}:14506': 14505, '{PROXY}:24506': 24505, '{PROXY}:34506': 34505}}\n");
+    let ports = format!(
+        "publish_port: {{'{PROXY}:14506': 14505, '{PROXY}:24506': 24505, '{PROXY}:34506': \
+         34505}}\n"
+    );
     let mut site = Site::new("haproxy-forward.cfg", &[14511, 24511, 34511]).await?;
 
     // The last minion lacks `publish_port`, so it finds no fan-out.
-    let lines_of = |number| if number == MINIONS - 1 { masters.clone() } else { format!("{masters}{ports}") };
+    let lines_of =
+        |number| if number == MINIONS - 1 { masters.clone() } else { format!("{masters}{ports}") };
     site.add_minions(lines_of).await?;
     let doctor = site.operator("doctor --no-local");
-    site.shell.until(&format!("{doctor} | grep 'warn  minions of minion-5: cannot reach the master.s fan-out'"))?;
+    site.shell.until(&format!(
+        "{doctor} | grep 'warn  minions of minion-5: cannot reach the master.s fan-out'"
+    ))?;
     site.shell.until(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
     site.shell.until("grep 'set .publish_port. to the forwarded port' $LAB/minion-5/log")?;
 
@@ -55,21 +66,26 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
     if !namespace::is_inside() {
-        return namespace::run_inside("-mn", "minions::proxy::haproxy::failover_works_through_one_balancer");
+        return namespace::run_inside(
+            "-mn",
+            "minions::proxy::haproxy::failover_works_through_one_balancer",
+        );
     }
     let mut site = Site::new("haproxy-balance.cfg", &[4511]).await?;
     site.add_minions(|_| format!("master: {PROXY}\n")).await?;
 
     let survivors = site.kill_the_leader_during_a_burst().await?;
 
-    // Every minion finds its master's fan-out, and neither the misses nor the health checks are logged.
+    // Every minion finds its master's fan-out, and neither the misses nor the health checks are
+    // logged.
     site.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 0).await?;
     for master in &site.world.cluster.fleet.masters {
         let log = std::fs::read_to_string(master.dir.join("log"))?;
         ensure!(log.contains("INFO"), "{} logs nothing", master.name);
         // A busy machine may let a handshake time out, which is rightly logged.
         let is_timeout = |line: &str| line.contains("timed_out") || line.contains("no answer from");
-        let noise: Vec<&str> = log.lines().filter(|line| line.contains(PROXY) && !is_timeout(line)).collect();
+        let noise: Vec<&str> =
+            log.lines().filter(|line| line.contains(PROXY) && !is_timeout(line)).collect();
         ensure!(noise.is_empty(), "{} logs the proxy: {noise:#?}", master.name);
     }
 
@@ -87,7 +103,8 @@ struct Site {
 }
 
 impl Site {
-    /// Starts the masters, and HAProxy with the runbook's file `config`, which serves the API at `api_ports`.
+    /// Starts the masters, and HAProxy with the runbook's file `config`, which serves the API at
+    /// `api_ports`.
     async fn new(config: &str, api_ports: &[u16]) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let net = lay_network()?;
@@ -111,15 +128,23 @@ impl Site {
 
         let shell = Shell::of(&world)?;
         let token = shell.run("saltern token create outside --role admin")?;
-        let servers: Vec<String> = api_ports.iter().map(|port| format!("https://{PROXY}:{port}")).collect();
+        let servers: Vec<String> =
+            api_ports.iter().map(|port| format!("https://{PROXY}:{port}")).collect();
         let pin = &world.cluster.ca_fingerprint;
-        let saltern = format!("SALTERN_TOKEN={token} saltern --server {} --ca-fingerprint {pin}", servers.join(","));
+        let saltern = format!(
+            "SALTERN_TOKEN={token} saltern --server {} --ca-fingerprint {pin}",
+            servers.join(",")
+        );
         let site = Self { world, shell, _proxy: proxy, saltern };
 
         site.shell.until(&site.operator("cluster status"))?;
-        let direct =
-            format!("nsenter --net=/run/netns/minion-2 timeout 1 bash -c ': </dev/tcp/{}/4506'", net.masters()[0]);
-        site.shell.says(&direct, 124, &[]).context("a minion that is outside reaches a master's own address")?;
+        let direct = format!(
+            "nsenter --net=/run/netns/minion-2 timeout 1 bash -c ': </dev/tcp/{}/4506'",
+            net.masters()[0]
+        );
+        site.shell
+            .says(&direct, 124, &[])
+            .context("a minion that is outside reaches a master's own address")?;
         Ok(site)
     }
 
@@ -128,7 +153,8 @@ impl Site {
         format!("{} {arguments}", self.saltern)
     }
 
-    /// Starts and accepts the minions. `lines_of` gives the addresses in the configuration of each one that is outside.
+    /// Starts and accepts the minions. `lines_of` gives the addresses in the configuration of each
+    /// one that is outside.
     async fn add_minions(&mut self, lines_of: impl Fn(usize) -> String) -> anyhow::Result<()> {
         let cluster = &mut self.world.cluster;
         for number in 0..MINIONS {
@@ -146,13 +172,15 @@ impl Site {
             cluster.fleet.start_minion(number)?;
         }
 
-        cluster.wait(0, "every key", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == MINIONS).await?;
+        cluster
+            .wait(0, "every key", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == MINIONS)
+            .await?;
         cluster.accept_all(0).await?;
         self.wait_for_figure(&[0, 1, 2], "saltern_sessions_standby", MINIONS).await
     }
 
-    /// Moves every minion to the leader, kills it in the middle of a burst, and checks that every job ran once and returned.
-    /// Returns the masters that still run.
+    /// Moves every minion to the leader, kills it in the middle of a burst, and checks that every
+    /// job ran once and returned. Returns the masters that still run.
     async fn kill_the_leader_during_a_burst(&mut self) -> anyhow::Result<Vec<usize>> {
         let leader = self.world.leader(0).await?;
         let survivors: Vec<usize> = (0..MASTERS).filter(|number| *number != leader).collect();
@@ -176,7 +204,8 @@ impl Site {
         Ok(survivors)
     }
 
-    /// Drains the first of two masters while it has all minions, and checks that they go on at the second.
+    /// Drains the first of two masters while it has all minions, and checks that they go on at the
+    /// second.
     async fn drain(&self, masters: &[usize]) -> anyhow::Result<()> {
         let drained = format!("master-{}", masters[0] + 1);
         self.shell.until(&self.operator(&format!("minion move '*' --to {drained}")))?;
@@ -188,26 +217,49 @@ impl Site {
         Ok(())
     }
 
-    /// Starts a copy of a minion. Both come from the proxy's address, and the masters tell them apart all the same.
+    /// Starts a copy of a minion. Both come from the proxy's address, and the masters tell them
+    /// apart all the same.
     fn a_clone_is_noticed(&self) -> anyhow::Result<()> {
-        ensure!(!self.shell.run("saltern minion list")?.contains("cloned"), "a minion passes for its own clone");
+        ensure!(
+            !self.shell.run("saltern minion list")?.contains("cloned"),
+            "a minion passes for its own clone"
+        );
 
         let fleet = &self.world.cluster.fleet;
         let minion = &fleet.minions[1];
         let copy = format!("{}.copy", minion.data().display());
         self.shell.run(&format!("cp -a {} {copy}", minion.data().display()))?;
-        let arguments = ["run", "-c", &minion.config().display().to_string(), "--data-dir", &copy].map(str::to_owned);
-        let _copy = Process::start("copy", &fleet.binaries().minion, &arguments, copy.as_ref(), &minion.environment)?;
+        let arguments = ["run", "-c", &minion.config().display().to_string(), "--data-dir", &copy]
+            .map(str::to_owned);
+        let _copy = Process::start(
+            "copy",
+            &fleet.binaries().minion,
+            &arguments,
+            copy.as_ref(),
+            &minion.environment,
+        )?;
 
         self.shell.until("saltern minion list | grep 'minion-2: cloned'")?;
         Ok(())
     }
 
     /// Waits until a metric adds up to `expected` over these masters.
-    async fn wait_for_figure(&self, masters: &[usize], name: &str, expected: usize) -> anyhow::Result<()> {
+    async fn wait_for_figure(
+        &self,
+        masters: &[usize],
+        name: &str,
+        expected: usize,
+    ) -> anyhow::Result<()> {
         eventually(async || {
-            let sum: f64 = masters.iter().map(|master| self.world.figure(*master, name)).sum::<anyhow::Result<_>>()?;
-            ensure!(sum == expected as f64, "{name} is {sum}, not {expected}\n{}", self.minion_logs());
+            let sum: f64 = masters
+                .iter()
+                .map(|master| self.world.figure(*master, name))
+                .sum::<anyhow::Result<_>>()?;
+            ensure!(
+                sum == expected as f64,
+                "{name} is {sum}, not {expected}\n{}",
+                self.minion_logs()
+            );
             Ok(())
         })
         .await
@@ -219,7 +271,8 @@ impl Site {
         for minion in &self.world.cluster.fleet.minions {
             let log = std::fs::read_to_string(minion.dir.join("log")).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
-            text += &format!("{}:\n{}\n", minion.id, lines[lines.len().saturating_sub(8)..].join("\n"));
+            text +=
+                &format!("{}:\n{}\n", minion.id, lines[lines.len().saturating_sub(8)..].join("\n"));
         }
         text
     }
@@ -228,7 +281,8 @@ impl Site {
 /// Creates the hosts, and cuts the masters off from the test and from the minions that are outside.
 fn lay_network() -> anyhow::Result<Net> {
     let mut net = Net::lay(MASTERS, MINIONS, Wires::Bridge, 0)?;
-    let minions = (0..MINIONS).filter(|number| *number != INSIDE).filter_map(|number| net.minion(number));
+    let minions =
+        (0..MINIONS).filter(|number| *number != INSIDE).filter_map(|number| net.minion(number));
     let operator = net.others().last().copied();
 
     let mut grudge = Grudge::default();
@@ -248,10 +302,12 @@ fn start_haproxy(config: &str, dir: &Path) -> anyhow::Result<Process> {
 
     // Debian's package puts the program where only root's PATH looks.
     let search_path = format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default());
-    let is_installed = std::env::split_paths(&search_path).any(|directory| directory.join("haproxy").is_file());
+    let is_installed =
+        std::env::split_paths(&search_path).any(|directory| directory.join("haproxy").is_file());
     ensure!(is_installed, "haproxy is missing; ops/setup --tests installs it");
 
-    let arguments = ["--net=/run/netns/swarm", "haproxy", "-db", "-f", &path.display().to_string()].map(str::to_owned);
+    let arguments = ["--net=/run/netns/swarm", "haproxy", "-db", "-f", &path.display().to_string()]
+        .map(str::to_owned);
     let environment = [("PATH".to_owned(), search_path)].into();
     Ok(Process::start("haproxy", "nsenter".as_ref(), &arguments, dir, &environment)?)
 }

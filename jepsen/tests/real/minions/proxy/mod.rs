@@ -24,6 +24,8 @@ async fn a_client_with_one_address_tries_again_when_its_connection_breaks() -> a
     }));
 
     let pin = &world.cluster.ca_fingerprint;
-    shell.run(&format!("SALTERN_TOKEN={token} saltern --server https://{address} --ca-fingerprint {pin} key list"))?;
+    shell.run(&format!(
+        "SALTERN_TOKEN={token} saltern --server https://{address} --ca-fingerprint {pin} key list"
+    ))?;
     Ok(())
 }

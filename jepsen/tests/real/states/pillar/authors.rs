@@ -1,11 +1,14 @@
-//! The right to push one environment reaches no further than `base` says, and no template ends a master.
+//! The right to push one environment reaches no further than `base` says, and no template ends a
+//! master.
 
 use super::secrets::SECOND;
 use super::{Lab, TOP};
 use anyhow::{Result, ensure};
 
 pub fn stay_in_their_environment(lab: &Lab) -> Result<()> {
-    let push = |name| lab.as_operator(name, "--push pillar/dev", "files push $LAB/dev --pillar --env dev 2>&1");
+    let push = |name| {
+        lab.as_operator(name, "--push pillar/dev", "files push $LAB/dev --pillar --env dev 2>&1")
+    };
     lab.write("dev/top.sls", "dev: {'*': [mine]}")?;
     lab.write("dev/mine.sls", "role: taken-over")?;
     lab.says(&push("first"), 0, &["counts only with pillarenv=dev"])?;
@@ -22,8 +25,12 @@ pub fn stay_in_their_environment(lab: &Lab) -> Result<()> {
 }
 
 pub fn end_no_master(lab: &Lab) -> Result<()> {
-    let doubles = "{% set ns = namespace(s='x') %}{% for _ in range(40) %}{% set ns.s = ns.s ~ ns.s %}{% endfor %}";
-    lab.push("pillar", &[("gold.sls", &format!("{{% if pillar.get('go') %}}{doubles}{{% endif %}}"))])?;
+    let doubles = "{% set ns = namespace(s='x') %}{% for _ in range(40) %}{% set ns.s = ns.s ~ \
+                   ns.s %}{% endfor %}";
+    lab.push(
+        "pillar",
+        &[("gold.sls", &format!("{{% if pillar.get('go') %}}{doubles}{{% endif %}}"))],
+    )?;
     lab.says(
         "! salt minion-2 state.apply good pillar='{go: 1}'",
         0,

@@ -1,4 +1,5 @@
-//! No data is not empty data: where something that comes from masters is missing, no state runs, and the return says where.
+//! No data is not empty data: where something that comes from masters is missing, no state runs,
+//! and the return says where.
 
 use super::Lab;
 use anyhow::{Result, ensure};
@@ -7,7 +8,12 @@ const FIRST_STATE: &str = "touch $LAB/started: cmd.run\n";
 
 pub fn starts_no_run(lab: &Lab) -> Result<()> {
     let states = [
-        ("file", "$LAB/x: {file.managed: [source: 'salt://absent']}", "file.sls:2", "salt://absent"),
+        (
+            "file",
+            "$LAB/x: {file.managed: [source: 'salt://absent']}",
+            "file.sls:2",
+            "salt://absent",
+        ),
         (
             "template",
             "$LAB/x: {file.managed: [source: 'salt://bad.jinja', template: jinja]}",
@@ -15,30 +21,59 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
             "pillar.absent",
         ),
         ("key", "{{ pillar.absent }}: test.nop", "key.sls:2", "pillar.absent"),
-        ("secret", "{{ secret('db/password') }}: test.nop", "secret.sls:2", "no secret 'db/password'"),
-        ("sops", "sops:\n  mac: ENC[x]", "sops.sls:1", "sops is decrypted only in the pillar of masters"),
+        (
+            "secret",
+            "{{ secret('db/password') }}: test.nop",
+            "secret.sls:2",
+            "no secret 'db/password'",
+        ),
+        (
+            "sops",
+            "sops:\n  mac: ENC[x]",
+            "sops.sls:1",
+            "sops is decrypted only in the pillar of masters",
+        ),
         ("mine", "{% do salt['mine.get']('a:b', 'leak', 'pillar') %}", "mine.sls:2", "mine.get"),
     ];
-    states
-        .iter()
-        .try_for_each(|(sls, text, ..)| lab.write(&format!("salt/{sls}.sls"), &[FIRST_STATE, text].concat()))?;
+    states.iter().try_for_each(|(sls, text, ..)| {
+        lab.write(&format!("salt/{sls}.sls"), &[FIRST_STATE, text].concat())
+    })?;
     lab.push("salt", &[("good.sls", FIRST_STATE), ("bad.jinja", "\n{{ pillar.absent }}")])?;
     for (sls, _, place, what) in states {
-        lab.says(&format!("! salt minion-2 state.apply {sls} && ! test -e $LAB/started"), 0, &[place, what])?;
+        lab.says(
+            &format!("! salt minion-2 state.apply {sls} && ! test -e $LAB/started"),
+            0,
+            &[place, what],
+        )?;
     }
     for (text, place, cause) in [
         ("a: 1\nb: {{ grains.absent }}", "gold.sls:2", "`grains.absent` is undefined"),
         ("include: [absent]", "gold.sls:1", "No matching sls found for 'absent'"),
-        ("a: b\nsops:\n  hc_vault: [a]\n  mac: ENC[x]", "gold.sls:1", "would call a server for 'hc_vault'"),
+        (
+            "a: b\nsops:\n  hc_vault: [a]\n  mac: ENC[x]",
+            "gold.sls:1",
+            "would call a server for 'hc_vault'",
+        ),
         ("a: 1\n{{ 'a' }}: 2", "gold.sls:2", "conflicting ID 'a'"),
         ("a: {{ salt['cmd.run']('touch $LAB/started') }}", "gold.sls:1", "pillar_host_access"),
     ] {
         let pushed = lab.push("pillar", &[("gold.sls", text)])?;
-        ensure!(pushed.contains(&format!("the pillar of minion-2 does not render: {place}")), "{pushed}");
-        lab.says("! salt minion-2 state.apply good && ! test -e $LAB/started", 0, &["Pillar failed to render", place])?;
+        ensure!(
+            pushed.contains(&format!("the pillar of minion-2 does not render: {place}")),
+            "{pushed}"
+        );
+        lab.says(
+            "! salt minion-2 state.apply good && ! test -e $LAB/started",
+            0,
+            &["Pillar failed to render", place],
+        )?;
         lab.says("! saltern pillar show minion-2", 0, &[place, cause])?;
     }
-    lab.says("saltern doctor --no-local", 1, &["the pillar of minion-2 does not render: gold.sls:1"])?;
+    lab.says(
+        "saltern doctor --no-local",
+        1,
+        &["the pillar of minion-2 does not render: gold.sls:1"],
+    )?;
     lab.says("! salt -C 'not I@me:x' test.ping", 0, &["the target needs the pillar of minion-2"])?;
     lab.hits("-C 'not I@me:x and not minion-2'", "minion-1")?;
     lab.run("salt minion-1 state.apply good && test -e $LAB/started").map(drop)

@@ -10,16 +10,23 @@ use saltern_wire::session::{Answer, Call};
 use saltern_wire::target::{Target, TargetKind};
 
 pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
-    let [victim, thief] = [0, 1].map(|number| Socket::of(&lab.world.cluster.fleet.minions[number].data()));
+    let [victim, thief] =
+        [0, 1].map(|number| Socket::of(&lab.world.cluster.fleet.minions[number].data()));
     let loot = pillar(&victim, PillarRequest::default())?;
     ensure!(loot.contains(SECOND) && loot.contains("only-for-db"), "there is nothing to steal");
     by_grains(lab, &thief)?;
     by_jobs(lab, &thief)?;
     lab.run("saltern config set file_recv_bytes_max 1000")?;
     by_files(&thief)?;
-    for (kind, expression) in [(TargetKind::Pillar, "private:o*"), (TargetKind::Compound, "* and not J@private:o")] {
+    for (kind, expression) in
+        [(TargetKind::Pillar, "private:o*"), (TargetKind::Compound, "* and not J@private:o")]
+    {
         let target = Target { kind, expression: expression.into() };
-        refused(&thief, Call::MineGet { target, function: "leak".into() }, "only jobs are targeted by pillar")?;
+        refused(
+            &thief,
+            Call::MineGet { target, function: "leak".into() },
+            "only jobs are targeted by pillar",
+        )?;
     }
     by_enrolling_under_its_id(lab, &victim)
 }
@@ -54,13 +61,25 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
     lab.run("salt minion-2 grains.setval id minion-1; salt minion-2 grains.setval tier gold")?;
     let got = pillar(thief, PillarRequest::default())?;
     ensure!(got.contains("gold"), "an invented grain counts where the top file trusts one: {got}");
-    ensure!(!["minion-1", "only-for-db", "db/password", "tls/key"].iter().any(|loot| got.contains(loot)), "{got}");
-    ensure!(pillar(thief, PillarRequest { offset: u64::MAX, ..PillarRequest::default() })?.is_empty());
-    // Even a tree that is careless gives it neither a secret, nor a value within an error, nor the master's memory.
-    let bomb: String = (1..40).map(|level| format!("l{level}: &l{level} [*l{0}, *l{0}]\n", level - 1)).collect();
+    ensure!(
+        !["minion-1", "only-for-db", "db/password", "tls/key"]
+            .iter()
+            .any(|loot| got.contains(loot)),
+        "{got}"
+    );
+    ensure!(
+        pillar(thief, PillarRequest { offset: u64::MAX, ..PillarRequest::default() })?.is_empty()
+    );
+    // Even a tree that is careless gives it neither a secret, nor a value within an error, nor the
+    // master's memory.
+    let bomb: String =
+        (1..40).map(|level| format!("l{level}: &l{level} [*l{0}, *l{0}]\n", level - 1)).collect();
     for (careless, words) in [
         ("include: [db]", "db.sls:3: no secret 'db/password' is given"),
-        ("tier: {{ grains.tier ~ '\\ninclude: [db]' }}", "gold.sls:1: `saltern pillar show minion-2` tells why"),
+        (
+            "tier: {{ grains.tier ~ '\\ninclude: [db]' }}",
+            "gold.sls:1: `saltern pillar show minion-2` tells why",
+        ),
         ("{{ raise('only-for-db') }}", "gold.sls:1: `saltern pillar show minion-2` tells why"),
         (&format!("l0: &l0 {{{{ grains.tier }}}}\n{bomb}"), "gold.sls:"),
     ] {
@@ -70,7 +89,8 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
     lab.push("pillar", &[("gold.sls", "")]).map(drop)
 }
 
-/// A job that is open for the other minion, and one of its own that is over and names a former revision.
+/// A job that is open for the other minion, and one of its own that is over and names a former
+/// revision.
 fn by_jobs(lab: &Lab, thief: &Socket) -> Result<()> {
     let others = lab.start("minion-1 test.sleep 600")?;
     let own = lab.run("salt -v minion-2 pillar.ls | grep -om1 '[0-9]\\{20\\}'")?;
@@ -79,27 +99,44 @@ fn by_jobs(lab: &Lab, thief: &Socket) -> Result<()> {
         let request = PillarRequest { job: Some(jid.parse()?), ..PillarRequest::default() };
         refused(thief, Call::Pillar(request), "is not open for this minion")?;
     }
-    let request = PillarRequest { environment: Some("minion-1".parse()?), ..PillarRequest::default() };
+    let request =
+        PillarRequest { environment: Some("minion-1".parse()?), ..PillarRequest::default() };
     refused(thief, Call::Pillar(request), "has no environment")
 }
 
 fn by_files(thief: &Socket) -> Result<()> {
     let answer = thief.ask(Call::Files(FileCall::Revisions));
-    let Ok(Answer::Files(FileAnswer::Revisions(current))) = answer else { anyhow::bail!("{answer:?}") };
+    let Ok(Answer::Files(FileAnswer::Revisions(current))) = answer else {
+        anyhow::bail!("{answer:?}")
+    };
     let [files, pillar] = [current.files, current.pillar].map(|of| of.into_values().next());
     let (files, pillar) = files.zip(pillar).context("both trees are there")?;
     let read = |revision, object| {
-        Call::Files(FileCall::Read(Read { revision, objects: vec![object], offset: 0, length: 4096 }))
+        Call::Files(FileCall::Read(Read {
+            revision,
+            objects: vec![object],
+            offset: 0,
+            length: 4096,
+        }))
     };
-    ensure!(thief.ask(read(files, ObjectName::Path("db.sls".into()))).is_ok(), "the state tree is for all");
+    ensure!(
+        thief.ask(read(files, ObjectName::Path("db.sls".into()))).is_ok(),
+        "the state tree is for all"
+    );
     for object in [ObjectName::Commit, ObjectName::Root, ObjectName::Path("db.sls".into())] {
         refused(thief, read(pillar, object), "not a usable revision")?;
     }
-    for path in ["../pillar/db.sls", "../../state.secret", "/etc/passwd", &format!("{pillar}:db.sls")] {
+    for path in
+        ["../pillar/db.sls", "../../state.secret", "/etc/passwd", &format!("{pillar}:db.sls")]
+    {
         refused(thief, read(files, ObjectName::Path(path.into())), "")?;
     }
-    let push =
-        Push { path: "../../minion-1/files/x".into(), id: files, offset: 0, part: Part { size: 2, body: vec![1] } };
+    let push = Push {
+        path: "../../minion-1/files/x".into(),
+        id: files,
+        offset: 0,
+        part: Part { size: 2, body: vec![1] },
+    };
     refused(thief, Call::Files(FileCall::Push(push)), "..")
 }
 
@@ -110,6 +147,9 @@ fn by_enrolling_under_its_id(lab: &mut Lab, heir: &Socket) -> Result<()> {
     lab.world.cluster.fleet.start_minion(0)?;
     lab.until("salt-key -y -a minion-1; salt minion-1 test.ping")?;
     let got = pillar(heir, PillarRequest::default())?;
-    ensure!(got.contains("minion-1") && !got.contains(SECOND) && !got.contains("only-for-db"), "{got}");
+    ensure!(
+        got.contains("minion-1") && !got.contains(SECOND) && !got.contains("only-for-db"),
+        "{got}"
+    );
     Ok(())
 }

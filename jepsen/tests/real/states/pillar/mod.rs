@@ -1,4 +1,5 @@
-//! Pillar, labels and secrets on real processes: what a minion gets, what it cannot get, and what never leaves it.
+//! Pillar, labels and secrets on real processes: what a minion gets, what it cannot get, and what
+//! never leaves it.
 
 mod authors;
 mod broken;
@@ -36,12 +37,18 @@ impl Lab {
     /// Changes files of a tree and pushes it; what the push said.
     pub fn push(&self, tree: &str, files: &[(&str, &str)]) -> Result<String> {
         files.iter().try_for_each(|(path, text)| self.write(&format!("{tree}/{path}"), text))?;
-        self.run(&format!("saltern files push $LAB/{tree} {} 2>&1", if tree == "pillar" { "--pillar" } else { "" }))
+        self.run(&format!(
+            "saltern files push $LAB/{tree} {} 2>&1",
+            if tree == "pillar" { "--pillar" } else { "" }
+        ))
     }
 
     /// `curl` at the first master, to be followed by a path.
     fn curl(&self) -> String {
-        format!("curl -sSf --unix-socket {} http://master", self.world.cluster.fleet.masters[0].socket().display())
+        format!(
+            "curl -sSf --unix-socket {} http://master",
+            self.world.cluster.fleet.masters[0].socket().display()
+        )
     }
 
     /// A line for the shell that makes a token with these rights, and runs `saltern` with it.
@@ -58,7 +65,8 @@ impl Lab {
 
     /// Checks whom a target means.
     fn hits(&self, target: &str, minions: &str) -> Result<()> {
-        let hit = self.run(&format!("salt {target} test.ping | grep -o '^minion-.' | sort | xargs"))?;
+        let hit =
+            self.run(&format!("salt {target} test.ping | grep -o '^minion-.' | sort | xargs"))?;
         ensure!(hit == minions, "{target} hits {hit:?}, not {minions:?}");
         Ok(())
     }
@@ -83,7 +91,9 @@ async fn a_minion_gets_its_own_pillar_whole_and_no_secret_leaves_it() -> Result<
     // Every minion claims the label that only minion-1 is given.
     let minion_extra = "log_level: debug\ngrains: {labels: {role: db}}\n".into();
     let master_extra = "log_level: debug\npillar_memory_mib: 128\n".into();
-    let mut lab = Lab::up(Wish { masters: 1, minions: 2, master_extra, minion_extra, ..Wish::default() }).await?;
+    let mut lab =
+        Lab::up(Wish { masters: 1, minions: 2, master_extra, minion_extra, ..Wish::default() })
+            .await?;
     is_rendered_and_explained(&lab)?;
     is_a_target(&lab)?;
     is_rendered_anew_only_where_it_changed(&lab)?;
@@ -96,17 +106,23 @@ async fn a_minion_gets_its_own_pillar_whole_and_no_secret_leaves_it() -> Result<
 
 fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
     lab.says(
-        "saltern minion label minion-1 role=db old=x >/dev/null; saltern minion label minion-1 old- -o yaml",
+        "saltern minion label minion-1 role=db old=x >/dev/null; \
+         saltern minion label minion-1 old- -o yaml",
         0,
         &["role: db"],
     )?;
     lab.says("saltern minion label minion-1 'role=a b'", 64, &["\"a b\" is no value of a label"])?;
-    lab.until("saltern minion label minion-1 rack=r7 && salt minion-1 grains.get labels:rack | grep r7")?;
+    lab.until(
+        "saltern minion label minion-1 rack=r7 && salt minion-1 grains.get labels:rack | grep r7",
+    )?;
     let pillar = [
         ("top.sls", TOP),
         (
             "common.sls",
-            "me: {{ grains.id }}\napp:\n  limits:\n    files: 1024\nports: {80: http}\nseen: {{ pillar.get('extra') }}",
+            "me: {{ grains.id }}\n\
+             app:\n  limits:\n    files: 1024\n\
+             ports: {80: http}\n\
+             seen: {{ pillar.get('extra') }}",
         ),
         ("db.sls", "include:\n  - limits: {key: 'app:limits'}\nrole: db\nprivate: only-for-db"),
         ("limits.sls", "{% from 'map.jinja' import files %}\nfiles: {{ files }}"),
@@ -114,13 +130,20 @@ fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
         ("gold.sls", "gold: true"),
     ];
     lab.push("pillar", &pillar)?;
-    let show = "{{ pillar.me }} {{ pillar.ports[80] }} {{ grains.get('labels', {}).get('role') }} {{ pillar.seen }} {{ pillar.extra }}";
+    let show = "{{ pillar.me }} {{ pillar.ports[80] }} {{ grains.get('labels', \
+                {}).get('role') }} {{ pillar.seen }} {{ pillar.extra }}";
     lab.push("salt", &[("show.sls", &format!("{show}: test.nop"))])?;
-    lab.says("salt '*' state.apply show pillar='{extra: 7}'", 0, &["minion-1 http db 7 7", "minion-2 http None 7 7"])?;
+    lab.says(
+        "salt '*' state.apply show pillar='{extra: 7}'",
+        0,
+        &["minion-1 http db 7 7", "minion-2 http None 7 7"],
+    )?;
     lab.says("salt minion-1 pillar.get private", 0, &["**********"])?;
     lab.says("salt minion-1 saltutil.refresh_pillar", 0, &["True"])?;
-    let origins =
-        ["common.sls:4 says 1024 (base, from top.sls:2)", "limits.sls:2 says 4096 (base, from db.sls:1, top.sls:3)"];
+    let origins = [
+        "common.sls:4 says 1024 (base, from top.sls:2)",
+        "limits.sls:2 says 4096 (base, from db.sls:1, top.sls:3)",
+    ];
     lab.says("saltern pillar explain minion-1 app:limits:files", 0, &origins)?;
     lab.says("! saltern pillar explain minion-2 private", 0, &["has no key 'private'"])?;
     let found = lab.says(
@@ -146,7 +169,12 @@ fn is_a_target(lab: &Lab) -> Result<()> {
     )?;
     let seen = lab.says(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");
-    lab.says(&lab.as_operator("c", both, "minion label minion-2 role=db"), 0, &["needs the role admin"]).map(drop)
+    lab.says(
+        &lab.as_operator("c", both, "minion label minion-2 role=db"),
+        0,
+        &["needs the role admin"],
+    )
+    .map(drop)
 }
 
 fn is_rendered_anew_only_where_it_changed(lab: &Lab) -> Result<()> {

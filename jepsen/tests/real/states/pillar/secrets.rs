@@ -49,10 +49,15 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
         64,
         &["a label is named twice, and no minion has two values of one"],
     )?;
-    lab.says("! saltern secret give a", 0, &["there is no secret a: `saltern secret list` shows those there are"])?;
+    lab.says(
+        "! saltern secret give a",
+        0,
+        &["there is no secret a: `saltern secret list` shows those there are"],
+    )?;
     lab.write("out/input", KEY)?;
     lab.run(
-        "saltern secret set tls/key --minion minion-1 < $LAB/out/input; cd $LAB/out; echo 0 | tee made plain key json yaml",
+        "saltern secret set tls/key --minion minion-1 < $LAB/out/input; cd $LAB/out; \
+         echo 0 | tee made plain key json yaml",
     )?;
     lab.push("pillar", &[("db.sls", DB)])?;
     lab.push(
@@ -65,18 +70,30 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
         ],
     )?;
     let mut wanted = vec!["Heron5Basalt".to_owned(), "Otter2Cobalt".to_owned()];
-    // The diffs of the second round hold the first password, which the masters have forgotten by then.
+    // The diffs of the second round hold the first password, which the masters have forgotten by
+    // then.
     for (password, readers) in [(FIRST, "--label role=db"), (SECOND, "")] {
         lab.write("out/input", password)?;
-        lab.says(&format!("saltern secret set db/password {readers} < $LAB/out/input"), 0, &["minions with role=db"])?;
+        lab.says(
+            &format!("saltern secret set db/password {readers} < $LAB/out/input"),
+            0,
+            &["minions with role=db"],
+        )?;
         exit(lab, "saltern plan minion-1 db", "+(secret)")?;
         exit(lab, "salt minion-1 state.apply db", "Succeeded: 5")?;
-        ensure!(lab.run("cat $LAB/out/plain")? == password && lab.run("cat $LAB/out/key")? == KEY.trim());
+        ensure!(
+            lab.run("cat $LAB/out/plain")? == password
+                && lab.run("cat $LAB/out/key")? == KEY.trim()
+        );
         wanted.extend([&password[..12], &password[password.len() - 12..]].map(str::to_owned));
         wanted.extend(lab.run("cat $LAB/out/made")?.lines().map(|line| format!("{line:.12}")));
     }
     lab.write("out/wanted", &wanted.join("\n"))?;
-    lab.says("! salt -C 'not I@password:Wal*' test.ping", 0, &["what the target compares holds a secret"])?;
+    lab.says(
+        "! salt -C 'not I@password:Wal*' test.ping",
+        0,
+        &["what the target compares holds a secret"],
+    )?;
     lab.says(
         "! salt minion-1 mine.send leak \"cat $LAB/out/plain\" mine_function=cmd.run",
         0,
@@ -86,7 +103,8 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
     read_everything(lab)?;
     save_rows(lab)?;
     let found = lab.run("cd $LAB; grep -rlaF -f out/wanted . | sort | xargs")?;
-    let leaks = lab.run("cd $LAB; grep -raF -f out/wanted --exclude-dir=out . | cut -c1-400 | head")?;
+    let leaks =
+        lab.run("cd $LAB; grep -raF -f out/wanted --exclude-dir=out . | cut -c1-400 | head")?;
     ensure!(
         found == "./out/input ./out/json ./out/key ./out/made ./out/plain ./out/wanted ./out/yaml",
         "{found}\n{leaks}"
@@ -97,7 +115,11 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
 fn are_masked_while_their_run_lasts(lab: &Lab) -> Result<()> {
     let jid = lab.start("minion-1 state.apply waits")?;
     lab.until("test -s $LAB/during")?;
-    lab.says("salt minion-1 cmd.run \"cat $LAB/during\"; rm $LAB/during", 0, &["(secret) wordpress"])?;
+    lab.says(
+        "salt minion-1 cmd.run \"cat $LAB/during\"; rm $LAB/during",
+        0,
+        &["(secret) wordpress"],
+    )?;
     lab.until(&format!("saltern job show {jid} | grep wordpress")).map(drop)
 }
 
@@ -111,7 +133,8 @@ fn read_everything(lab: &Lab) -> Result<()> {
     let curl = lab.curl();
     let token = lab.run("saltern token create page --role admin")?;
     let cookie = lab.run(&format!(
-        "{curl}/ui/login -i -H 'origin: http://master' -d token={token} | grep -ioP 'set-cookie: \\K[^;]*'"
+        "{curl}/ui/login -i -H 'origin: http://master' -d token={token} | grep -ioP 'set-cookie: \
+         \\K[^;]*'"
     ))?;
     for line in [
         "salt minion-1 state.apply fails",
@@ -123,13 +146,20 @@ fn read_everything(lab: &Lab) -> Result<()> {
         "salt-run pillar.show_pillar minion-1 pillarenv=base",
         "saltern pillar explain minion-1 basic",
         &format!("{every_job}; do {curl}/v1/jobs/$jid; done"),
-        &format!("{every_job}; do {curl}/ui/jobs/$jid http://master/ui/jobs/$jid/minion-1 -b '{cookie}'; done"),
+        &format!(
+            "{every_job}; do {curl}/ui/jobs/$jid http://master/ui/jobs/$jid/minion-1 -b \
+             '{cookie}'; done"
+        ),
         "saltern event watch --from 1.0 -o ndjson > $LAB/events & until grep -q mine.send $LAB/events; do kill -0 $! || exit; sleep .1; done
          kill $!; cat $LAB/events",
     ] {
         exit(lab, line, "(secret)")?;
     }
-    exit(lab, "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call -l debug state.apply db", "it is (secret)")?;
+    exit(
+        lab,
+        "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call -l debug state.apply db",
+        "it is (secret)",
+    )?;
     exit(lab, "saltern audit; saltern secret list", "secret.set")?;
     lab.run("cd $LAB; saltern debug bundle bundle && tar -xOf bundle >> exits").map(drop)
 }

@@ -1,7 +1,8 @@
 //! Nothing that a minion or a limited token controls gets minion-2 the pillar of minion-1.
 //!
-//! Each kind of entry in a top file and each external source gives a marker, `loot-…`, to minion-1 alone. The tests vary grains,
-//! the fields of a request, the keywords of a job and time, and collect every way by which a marker reaches minion-2.
+//! Each kind of entry in a top file and each external source gives a marker, `loot-…`, to minion-1
+//! alone. The tests vary grains, the fields of a request, the keywords of a job and time, and
+//! collect every way by which a marker reaches minion-2.
 
 use super::{Lab, ask};
 use anyhow::{Result, ensure};
@@ -41,7 +42,8 @@ stage:
 {% endif %}
 ";
 
-const ENTRIES: [&str; 8] = ["glob", "pcre", "list", "nodegroup", "id", "label", "pillar", "pillar_pcre"];
+const ENTRIES: [&str; 8] =
+    ["glob", "pcre", "list", "nodegroup", "id", "label", "pillar", "pillar_pcre"];
 
 const COMMON: &str = "fqdn: {{ grains.fqdn }}
 address: {{ salt['mine.get'](grains.id, 'address').get(grains.id) }}
@@ -51,7 +53,8 @@ template: loot-template
 {% endif %}
 ";
 
-/// Answers as an inventory and as a key-value store of Vault, which has a marker for minion-1 and one for the team `db`.
+/// Answers as an inventory and as a key-value store of Vault, which has a marker for minion-1 and
+/// one for the team `db`.
 fn start_sources() -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -59,13 +62,14 @@ fn start_sources() -> Result<SocketAddr> {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let body = match head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default() {
-                "/inventory/minion-1" => json!({"http": "loot-http"}),
-                "/v1/kv/minion-1" => json!({"data": {"vault": "loot-vault"}}),
-                "/v1/kv/db" => json!({"data": {"key": "loot-team"}}),
-                path if path.starts_with("/v1/sys/") => json!({"data": {"path": "kv/"}}),
-                _ => json!({"data": {}}),
-            };
+            let body =
+                match head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default() {
+                    "/inventory/minion-1" => json!({"http": "loot-http"}),
+                    "/v1/kv/minion-1" => json!({"data": {"vault": "loot-vault"}}),
+                    "/v1/kv/db" => json!({"data": {"key": "loot-team"}}),
+                    path if path.starts_with("/v1/sys/") => json!({"data": {"path": "kv/"}}),
+                    _ => json!({"data": {}}),
+                };
             // A client that has left fails its own rendering.
             let _ = write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}");
         }
@@ -77,7 +81,10 @@ fn start_sources() -> Result<SocketAddr> {
 async fn planted(settings: &str) -> Result<Lab> {
     let master_extra = SOURCES.replace("SERVER", &start_sources()?.to_string()) + settings;
     let lab = Lab::up(Wish { masters: 1, minions: 2, master_extra, ..Wish::default() }).await?;
-    lab.run("echo a-token-for-vault | saltern secret set vault/token && saltern minion label minion-1 role=db")?;
+    lab.run(
+        "echo a-token-for-vault | saltern secret set vault/token && \
+         saltern minion label minion-1 role=db",
+    )?;
 
     for entry in ENTRIES {
         lab.write(&format!("pillar/{entry}.sls"), &format!("{entry}: loot-{entry}"))?;
@@ -88,7 +95,10 @@ async fn planted(settings: &str) -> Result<Lab> {
     // The top file of `base` names `prod` for all minions, `stage` for one, and `dev` for none.
     for environment in ["prod", "stage", "dev"] {
         lab.write(&format!("{environment}/top.sls"), &format!("{environment}: {{'*': [app]}}"))?;
-        lab.write(&format!("{environment}/app.sls"), &format!("team: web\n{environment}: loot-{environment}"))?;
+        lab.write(
+            &format!("{environment}/app.sls"),
+            &format!("team: web\n{environment}: loot-{environment}"),
+        )?;
         lab.run(&format!("saltern files push $LAB/{environment} --pillar --env {environment}"))?;
     }
 
@@ -130,7 +140,10 @@ fn set_grain(lab: &Lab, name: &str, value: &str, sign: &str) -> Result<()> {
 
 /// Starts a run on minion-2 that does not end, and returns its jid.
 fn start_endless_run(lab: &Lab) -> Result<String> {
-    lab.push("salt", &[("wait.sls", "touch $LAB/waits; while test -d $LAB; do sleep .2; done: cmd.run")])?;
+    lab.push(
+        "salt",
+        &[("wait.sls", "touch $LAB/waits; while test -d $LAB; do sleep .2; done: cmd.run")],
+    )?;
     let jid = lab.start("minion-2 state.apply wait")?;
     lab.until("test -e $LAB/waits")?;
     Ok(jid)
@@ -144,28 +157,44 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     let mut answers = Vec::new();
 
     // The keywords of a job.
-    let overlaid = as_operator(&lab, "a", &format!("run -t 120 minion-2 pillar.items unmask=True {WIDENING}"))?;
+    let overlaid = as_operator(
+        &lab,
+        "a",
+        &format!("run -t 120 minion-2 pillar.items unmask=True {WIDENING}"),
+    )?;
     ensure!(overlaid.contains("role:"), "pillar= is still laid over the result: {overlaid}");
     answers.push(("pillar= of an operator".to_owned(), overlaid));
     for keyword in ["pillarenv=prod", "pillarenv=stage", "pillarenv=dev", "saltenv=prod"] {
         let line = format!("run -t 120 minion-2 pillar.items unmask=True {keyword}");
-        answers.push((format!("{keyword} of an operator"), as_operator(&lab, &keyword.replace('=', "-"), &line)?));
+        answers.push((
+            format!("{keyword} of an operator"),
+            as_operator(&lab, &keyword.replace('=', "-"), &line)?,
+        ));
     }
     let by_admin = lab.run("salt minion-2 pillar.items unmask=True pillarenv=prod; true")?;
     answers.push(("pillarenv=prod of an admin".into(), by_admin));
 
     // A plan keeps the permissions of its author when an admin applies it.
-    lab.push("salt", &[("leak.sls", "echo {{ pillar.get('template', 'nothing') }} > $LAB/applied: cmd.run")])?;
+    lab.push(
+        "salt",
+        &[("leak.sls", "echo {{ pillar.get('template', 'nothing') }} > $LAB/applied: cmd.run")],
+    )?;
     let plan = as_operator(&lab, "b", &format!("plan -t 120 minion-2 leak {WIDENING} 2>&1"))?;
     lab.write("plan", &plan)?;
-    lab.run("saltern apply -t 120 $(grep -o 'saltern apply [^ `]*' $LAB/plan | tail -1 | cut -d' ' -f3)")?;
+    lab.run(
+        "saltern apply -t 120 $(grep -o 'saltern apply [^ `]*' $LAB/plan | tail -1 | \
+         cut -d' ' -f3)",
+    )?;
     answers.push(("a plan of an operator".into(), lab.run("cat $LAB/applied")?));
 
     // The fields of a request, with and without the job of an admin.
     let jid = start_endless_run(&lab)?;
     for job in [None, Some(jid.as_str())] {
         for environment in [None, Some("base"), Some("prod"), Some("stage"), Some("dev")] {
-            answers.push((format!("a request with {job:?}, {environment:?}"), request(&lab, job, environment)?));
+            answers.push((
+                format!("a request with {job:?}, {environment:?}"),
+                request(&lab, job, environment)?,
+            ));
         }
     }
 
@@ -173,7 +202,11 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     lab.run(r"salt minion-2 mine.send address $'forged\nteam: db' mine_function=test.echo")?;
     lab.until("salt minion-1 mine.get minion-2 address | grep forged")?;
     answers.push(("a printed mine value".into(), request(&lab, None, None)?));
-    lab.says("! saltern pillar show minion-2", 0, &["common.sls:2: a printed grain or mine value"])?;
+    lab.says(
+        "! saltern pillar show minion-2",
+        0,
+        &["common.sls:2: a printed grain or mine value"],
+    )?;
     lab.run("salt minion-2 mine.delete address")?;
     lab.until("saltern pillar show minion-2")?;
     set_grain(&lab, "fqdn", r#""forged\nteam: db""#, "forged")?;
@@ -185,7 +218,11 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     // A pillar that is withheld is an error, and an admin may still choose.
     ensure!(request(&lab, None, Some("dev"))?.contains("does not name the environment"));
     set_grain(&lab, "fqdn", "restored", "restored")?;
-    lab.says(&format!("salt minion-2 pillar.items unmask=True {WIDENING}"), 0, &["loot-team", "loot-template"])?;
+    lab.says(
+        &format!("salt minion-2 pillar.items unmask=True {WIDENING}"),
+        0,
+        &["loot-team", "loot-template"],
+    )?;
     lab.says("salt minion-2 pillar.items unmask=True pillarenv=dev", 0, &["loot-dev"])?;
     ensure!(!lab.run("saltern doctor --no-local; true")?.contains("pillar_trust"));
     Ok(())
@@ -219,7 +256,10 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     let answer = request(&lab, Some(&jid), None)?;
     ensure!(answer.contains("first-crimson2"), "{answer}");
 
-    lab.push("pillar", &[("top.sls", "base: {'*': [common], minion-1: [db]}"), ("common.sls", "edition: second")])?;
+    lab.push(
+        "pillar",
+        &[("top.sls", "base: {'*': [common], minion-1: [db]}"), ("common.sls", "edition: second")],
+    )?;
     set_grain(&lab, "role", "db", "\"role\"")?;
     let answer = request(&lab, Some(&jid), None)?;
     ensure!(answer.contains("first-crimson") && !answer.contains("loot-"), "{answer}");
@@ -239,12 +279,19 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
 async fn settings_restore_salts_behaviour_and_the_doctor_warns() -> Result<()> {
     let lab = planted("pillar_trust_job_pillar: true\npillar_trust_pillarenv: true\n").await?;
 
-    let answer = as_operator(&lab, "a", &format!("run -t 120 minion-2 pillar.items unmask=True {WIDENING}"))?;
+    let answer = as_operator(
+        &lab,
+        "a",
+        &format!("run -t 120 minion-2 pillar.items unmask=True {WIDENING}"),
+    )?;
     ensure!(answer.contains("loot-team") && answer.contains("loot-pillar"), "{answer}");
     ensure!(request(&lab, None, Some("prod"))?.contains("loot-prod"));
 
     lab.push("pillar", &[("web.sls", "team: {{ grains.get('team', 'web') | json }}")])?;
-    let warnings =
-        ["pillar_trust_job_pillar is on", "pillar_trust_pillarenv is on", "web.sls:1: 'grains.team' decides"];
+    let warnings = [
+        "pillar_trust_job_pillar is on",
+        "pillar_trust_pillarenv is on",
+        "web.sls:1: 'grains.team' decides",
+    ];
     lab.says("saltern doctor --no-local; true", 0, &warnings).map(drop)
 }

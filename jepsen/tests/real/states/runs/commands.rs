@@ -1,4 +1,5 @@
-//! `state.*`, `cp.*`, `salt-cp` and `salt-call` at one master. What would write to this machine's cache runs on a swarm's minion.
+//! `state.*`, `cp.*`, `salt-cp` and `salt-call` at one master. What would write to this machine's
+//! cache runs on a swarm's minion.
 
 use super::Lab;
 use saltern_jepsen::real::swarm;
@@ -35,11 +36,19 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
 fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
     lab.write("salt/top.sls", "base: {'*': [web]}")?;
     lab.write("salt/web/init.sls", WEB)?;
-    lab.write("salt/web/motd.jinja", "{{ word }} {{ salt['mine.get']('*', 'test.echo')['minion-1'] }}\n")?;
+    lab.write(
+        "salt/web/motd.jinja",
+        "{{ word }} {{ salt['mine.get']('*', 'test.echo')['minion-1'] }}\n",
+    )?;
     lab.write("dev/only", "of dev\n")?;
     let shell = &lab.shell;
-    shell.run("mkdir -p $LAB/salt/web/site/hollow && cd $_/.. && echo a >Case && echo b >case && : >'em pty' && chmod 600 Case && chmod 755 case")?;
-    shell.until("saltern files push $LAB/dev --env dev && salt minion-1 mine.send test.echo mined")?;
+    shell.run(
+        "mkdir -p $LAB/salt/web/site/hollow && cd $_/.. && echo a >Case && echo b >case && \
+         : >'em pty' && chmod 600 Case && chmod 755 case",
+    )?;
+    shell.until(
+        "saltern files push $LAB/dev --env dev && salt minion-1 mine.send test.echo mined",
+    )?;
     lab.push()?;
     shell.says(
         "saltern run -t 120 minion-1 state.apply",
@@ -47,12 +56,16 @@ fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
         &["Source: web/init.sls:4 in revision ", "(changed=3)"],
     )?;
     shell.says(
-        "cd $LAB/out && diff -r site ../salt/web/site && cat motd dev && stat -c %a site/Case site/case",
+        "cd $LAB/out && diff -r site ../salt/web/site && cat motd dev && \
+         stat -c %a site/Case site/case",
         0,
         &["hello mined\nof dev\n600\n755"],
     )?;
     // As after a power loss: the cache is not synced.
-    shell.run("for object in $LAB/minion-1/data/objects/*; do echo damaged | tee $object >$object.part; done")?;
+    shell.run(
+        "for object in $LAB/minion-1/data/objects/*; do echo damaged | tee $object >$object.part; \
+         done",
+    )?;
     shell.says("salt minion-1 state.apply", 0, &["Succeeded: 3\n"]).map(drop)
 }
 
@@ -65,24 +78,39 @@ fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
     ];
     let of_host = ("host", "{{ salt['cmd.run']('rm -v $LAB/first') }}", "");
     for (name, template, _) in templates.into_iter().chain([of_host]) {
-        let second = format!("$LAB/second: {{file.managed: [source: 'salt://{name}.jinja', template: jinja]}}");
-        lab.write(&format!("salt/{name}.sls"), &format!("$LAB/first: {{file.managed: [contents: a]}}\n{second}"))?;
+        let second = format!(
+            "$LAB/second: {{file.managed: [source: 'salt://{name}.jinja', template: jinja]}}"
+        );
+        lab.write(
+            &format!("salt/{name}.sls"),
+            &format!("$LAB/first: {{file.managed: [contents: a]}}\n{second}"),
+        )?;
         lab.write(&format!("salt/{name}.jinja"), template)?;
     }
     std::fs::remove_file(lab.path("salt/missing.jinja"))?;
     lab.push()?;
     for (name, _, cause) in templates {
-        lab.shell.says(&format!("salt minion-1 state.apply {name}"), 1, &[&format!("{name}.sls:2"), cause])?;
+        lab.shell.says(
+            &format!("salt minion-1 state.apply {name}"),
+            1,
+            &[&format!("{name}.sls:2"), cause],
+        )?;
         assert!(!lab.path("first").exists(), "{name}: the first state ran");
     }
     lab.shell.says("salt minion-1 state.apply host && cat $LAB/second", 0, &["removed '"]).map(drop)
 }
 
 fn a_run_tells_how_far_it_is(lab: &Lab) -> anyhow::Result<()> {
-    let until_told = "until grep -q 'minion-1: running, at state 2 of 2: cmd.run$' $LAB/told; do sleep 0.1; done";
-    lab.write("salt/slow.sls", &format!("a: test.nop\nb: {{cmd.run: [name: \"{until_told}\", timeout: 100]}}"))?;
+    let until_told = "until grep -q 'minion-1: running, at state 2 of 2: cmd.run$' $LAB/told; \
+                      do sleep 0.1; done";
+    lab.write(
+        "salt/slow.sls",
+        &format!("a: test.nop\nb: {{cmd.run: [name: \"{until_told}\", timeout: 100]}}"),
+    )?;
     lab.push()?;
-    lab.shell.says("saltern run -t 120 minion-1 state.apply slow 2>$LAB/told", 0, &["Succeeded: 2"]).map(drop)
+    lab.shell
+        .says("saltern run -t 120 minion-1 state.apply slow 2>$LAB/told", 0, &["Succeeded: 2"])
+        .map(drop)
 }
 
 async fn a_batch_keeps_its_revision(lab: &Lab) -> anyhow::Result<()> {
@@ -95,18 +123,29 @@ async fn a_batch_keeps_its_revision(lab: &Lab) -> anyhow::Result<()> {
     lab.push()?;
     gate.unlock()?;
     let returns = lab.ended(0, &jid).await?.returns;
-    assert_eq!(returns.values().filter(|view| view.value.to_string().contains("echo older")).count(), 2, "{returns:?}");
+    assert_eq!(
+        returns.values().filter(|view| view.value.to_string().contains("echo older")).count(),
+        2,
+        "{returns:?}"
+    );
     Ok(())
 }
 
 fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
     lab.shell.run("head -c 1500000 /dev/urandom >$LAB/salt/large")?;
-    let unread = "/large: {file.managed: [source: 'salt://large', creates: /]}\n/small: {file.managed: [source: 'salt://small', creates: /]}";
+    let unread = "/large: {file.managed: [source: 'salt://large', creates: /]}\n\
+                  /small: {file.managed: [source: 'salt://small', creates: /]}";
     lab.write("salt/unread.sls", unread)?;
     lab.write("salt/small", "a small file")?;
     lab.push()?;
-    let is_cached = |name: &str| format!("test -e $LAB/minion-1/data/objects/$(git hash-object $LAB/salt/{name})");
-    lab.shell.run(&format!("salt minion-1 state.test unread && {} && ! {}", is_cached("small"), is_cached("large")))?;
+    let is_cached = |name: &str| {
+        format!("test -e $LAB/minion-1/data/objects/$(git hash-object $LAB/salt/{name})")
+    };
+    lab.shell.run(&format!(
+        "salt minion-1 state.test unread && {} && ! {}",
+        is_cached("small"),
+        is_cached("large")
+    ))?;
     let sum = lab.shell.run("sha256sum <$LAB/salt/large | cut -c-64")?;
     let calls = [
         ("get_file salt://large /a/b", 1, "pass makedirs=True"),
@@ -137,20 +176,27 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
     for (call, code, said) in calls {
         lab.shell.says(&format!("salt web-1 cp.{call}"), code, &[said])?;
     }
-    let cached: u64 = lab.shell.run("cat $LAB/swarm/roots/web-1/var/lib/saltern-minion/objects/* | wc -c")?.parse()?;
+    let cached: u64 = lab
+        .shell
+        .run("cat $LAB/swarm/roots/web-1/var/lib/saltern-minion/objects/* | wc -c")?
+        .parse()?;
     assert!((1..100_000).contains(&cached), "the cache has {cached} bytes");
     Ok(())
 }
 
 fn salt_cp_copies_whole_files(lab: &Lab) -> anyhow::Result<()> {
-    let says = |line: &str, code, part| lab.shell.says(&format!("cd $LAB && {line}"), code, &[part]).map(drop);
+    let says = |line: &str, code, part| {
+        lab.shell.says(&format!("cd $LAB && {line}"), code, &[part]).map(drop)
+    };
     says(
-        "head -c 300000 salt/large >parts && salt-cp -t 120 web-1 parts /srv && cmp parts swarm/roots/web-1/srv/parts",
+        "head -c 300000 salt/large >parts && salt-cp -t 120 web-1 parts /srv && \
+         cmp parts swarm/roots/web-1/srv/parts",
         0,
         "/srv/parts",
     )?;
     says(
-        "salt-cp -t 120 -C web-1 salt/web/site /opt && diff -r salt/web/site swarm/roots/web-1/opt/site && test -x $_/case",
+        "salt-cp -t 120 -C web-1 salt/web/site /opt && \
+         diff -r salt/web/site swarm/roots/web-1/opt/site && test -x $_/case",
         0,
         "True",
     )?;
@@ -158,20 +204,24 @@ fn salt_cp_copies_whole_files(lab: &Lab) -> anyhow::Result<()> {
 }
 
 fn minions_push_within_their_quota(lab: &Lab) -> anyhow::Result<()> {
-    let push = |words: &str, code, part| lab.shell.says(&format!("salt web-1 cp.push {words}"), code, &[part]);
+    let push = |words: &str, code, part| {
+        lab.shell.says(&format!("salt web-1 cp.push {words}"), code, &[part])
+    };
     push("/srv/parts", 1, "masters take no files from minions")?;
     lab.shell.run("saltern config set file_recv_bytes_max 500000")?;
     push("/srv/parts", 0, "master-1")?;
     push("/srv/parts upload_path=../../minion-1/files/x", 1, "contains `..`")?;
     if rustix::process::geteuid().is_root() {
-        lab.shell.run("cd $LAB/swarm/roots/web-1/srv && ln -s parts planted && chown -h 1 planted")?;
+        lab.shell
+            .run("cd $LAB/swarm/roots/web-1/srv && ln -s parts planted && chown -h 1 planted")?;
         push("/srv/planted", 1, "who does not own the target")?;
     }
     push("/srv/parts upload_path=again", 1, "exceed file_recv_bytes_max")?;
     push("/srv/parts remove_source=True", 0, "minions/web-1/files/srv/parts")?;
     lab.shell
         .run(
-            "cd $LAB && cmp parts master-1/data/minions/web-1/files/srv/parts && ! test -e swarm/roots/web-1/srv/parts",
+            "cd $LAB && cmp parts master-1/data/minions/web-1/files/srv/parts && \
+             ! test -e swarm/roots/web-1/srv/parts",
         )
         .map(drop)
 }

@@ -1,4 +1,5 @@
-//! Masters fail in the middle of runs and of transfers. The module `long` runs the same tests at full size.
+//! Masters fail in the middle of runs and of transfers. The module `long` runs the same tests at
+//! full size.
 
 use super::Lab;
 use anyhow::{Context, ensure};
@@ -8,7 +9,8 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::Duration;
 
-/// The second state waits while the test holds the gate. The template asks the host first, so its include is fetched after that.
+/// The second state waits while the test holds the gate. The template asks the host first, so its
+/// include is fetched after that.
 const RUN: &str = "\
 echo before >>$LAB/marks/VERSION-{{ grains.id }}: cmd.run
 flock -s $LAB/gate true: cmd.run
@@ -16,7 +18,8 @@ $LAB/out/{{ grains.id }}: {file.managed: [source: 'salt://text.jinja', template:
 echo after >>$LAB/marks/VERSION-{{ grains.id }}: cmd.run
 ";
 
-const TEXT: &str = "{% do salt['file.file_exists']('/') %}{% include 'late/part' %} {{ pillar.version }}";
+const TEXT: &str =
+    "{% do salt['file.file_exists']('/') %}{% include 'late/part' %} {{ pillar.version }}";
 
 /// What happens to the master of the first minion.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -46,11 +49,17 @@ async fn a_master_without_the_revision_sends_its_minion_on(lab: &mut Lab) -> any
     lab.write("salt/news", "only two masters have this")?;
     lab.push()?;
     lab.shell.until("saltern minion move minion-1 --to master-3")?;
-    lab.shell.run("salt minion-1 cp.get_file salt://news $LAB/news && cmp $LAB/news $LAB/salt/news").map(drop)
+    lab.shell
+        .run("salt minion-1 cp.get_file salt://news $LAB/news && cmp $LAB/news $LAB/salt/news")
+        .map(drop)
 }
 
 /// Each fault strikes a run of all minions, after files and pillar have moved on.
-pub async fn runs_keep_revision_and_pillar(lab: &mut Lab, in_swarm: usize, faults: &[Fault]) -> anyhow::Result<()> {
+pub async fn runs_keep_revision_and_pillar(
+    lab: &mut Lab,
+    in_swarm: usize,
+    faults: &[Fault],
+) -> anyhow::Result<()> {
     let swarm = swarm::attach(&lab.world, in_swarm, "").await?;
     let gate = File::create(lab.path("gate"))?;
     let real = lab.world.cluster.fleet.minions.len();
@@ -58,8 +67,9 @@ pub async fn runs_keep_revision_and_pillar(lab: &mut Lab, in_swarm: usize, fault
     push_version(lab, 0)?;
     for (version, fault) in faults.iter().enumerate() {
         gate.lock()?;
-        let jid =
-            lab.shell.run("saltern run -t 120 --ttl 10m --async '*' state.apply run | grep -om1 '[0-9]\\{20\\}'")?;
+        let jid = lab.shell.run(
+            "saltern run -t 120 --ttl 10m --async '*' state.apply run | grep -om1 '[0-9]\\{20\\}'",
+        )?;
         lab.shell.until(&format!("test $(ls $LAB/marks | grep -c ^{version}-minion) = {real}"))?;
         push_version(lab, version + 1)?;
         strike(lab, *fault, &gate, &jid).await.with_context(|| format!("{fault:?}"))?;
@@ -79,8 +89,11 @@ pub async fn runs_keep_revision_and_pillar(lab: &mut Lab, in_swarm: usize, fault
 fn push_version(lab: &Lab, version: usize) -> anyhow::Result<()> {
     let top = "base: {'*': [all]}";
     let pillar = "version: pillar-VERSION";
-    let files = [("salt/run.sls", RUN), ("salt/text.jinja", TEXT), ("salt/late/part", "files-VERSION")];
-    for (path, text) in files.into_iter().chain([("pillar/top.sls", top), ("pillar/all.sls", pillar)]) {
+    let files =
+        [("salt/run.sls", RUN), ("salt/text.jinja", TEXT), ("salt/late/part", "files-VERSION")];
+    for (path, text) in
+        files.into_iter().chain([("pillar/top.sls", top), ("pillar/all.sls", pillar)])
+    {
         lab.write(path, &text.replace("VERSION", &version.to_string()))?;
     }
     lab.shell.until("saltern files push $LAB/pillar --pillar")?;
@@ -92,7 +105,8 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
     let struck = lab.world.master_of(0, "minion-1").await?;
     let other = (struck + 1) % 3;
     if fault == Fault::Frozen {
-        let process = lab.world.cluster.fleet.masters[struck].process.as_ref().context("it runs")?;
+        let process =
+            lab.world.cluster.fleet.masters[struck].process.as_ref().context("it runs")?;
         ensure!(process.freeze_whole(SETTLE).await, "it does not freeze");
         gate.unlock()?;
         lab.ended(other, jid).await?;
@@ -115,12 +129,15 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
     if fault == Fault::Replaced {
         // The new master has to serve a revision that was no longer current when it joined.
         lab.world.cluster.wait_for_voters(3).await?;
-        lab.shell
-            .until(&format!("saltern minion move minion-1 --to {}", lab.world.cluster.fleet.masters[struck].name))?;
+        lab.shell.until(&format!(
+            "saltern minion move minion-1 --to {}",
+            lab.world.cluster.fleet.masters[struck].name
+        ))?;
     }
     for next in (0..3).filter(|next| fault == Fault::Rolled && *next != struck) {
         lab.world.kill_master(next)?;
-        // Minions fetch the rest from the master that has just restarted, and from the one that restarts next.
+        // Minions fetch the rest from the master that has just restarted, and from the one that
+        // restarts next.
         gate.unlock()?;
         start(lab, next).await?;
     }
@@ -131,29 +148,38 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
 fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
     let mut revisions = BTreeSet::new();
     for (minion, returned) in &view.returns {
-        let states = returned.value.as_object().filter(|states| returned.success && states.len() == 4);
+        let states =
+            returned.value.as_object().filter(|states| returned.success && states.len() == 4);
         for state in states.with_context(|| format!("{minion}: {}", returned.value))?.values() {
-            revisions.insert(state["__revision__"].as_str().context("each result names its revision")?);
+            revisions
+                .insert(state["__revision__"].as_str().context("each result names its revision")?);
         }
         let marks = fs::read_to_string(lab.path(&format!("marks/{version}-{minion}")))?;
         ensure!(marks == "before\nafter\n", "{minion}: not each state acted once: {marks}");
         let own = lab.path(&format!("out/{minion}"));
         let below_root = lab.path(&format!("swarm/roots/{minion}{}", own.display()));
-        let text = fs::read_to_string(if minion.as_str().starts_with("web") { below_root } else { own })?;
-        ensure!(text == format!("files-{version} pillar-{version}"), "{minion} wrote {text:?} in run {version}");
+        let text =
+            fs::read_to_string(if minion.as_str().starts_with("web") { below_root } else { own })?;
+        ensure!(
+            text == format!("files-{version} pillar-{version}"),
+            "{minion} wrote {text:?} in run {version}"
+        );
     }
     ensure!(revisions.len() == 1, "one run had these revisions: {revisions:?}");
     Ok(())
 }
 
-/// The master dies once a quarter of a file has arrived, and then the agent. The kernel counts what the run has written.
+/// The master dies once a quarter of a file has arrived, and then the agent. The kernel counts what
+/// the run has written.
 pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyhow::Result<()> {
     let id = lab.shell.run(&format!(
-        "mkdir -p $LAB/salt && head -c {bytes} /dev/urandom | tee $LAB/salt/large | git hash-object --stdin"
+        "mkdir -p $LAB/salt && head -c {bytes} /dev/urandom | tee $LAB/salt/large | \
+         git hash-object --stdin"
     ))?;
     lab.write(
         "salt/large.sls",
-        "grep wchar /proc/$PPID/io >$LAB/written: cmd.run\n$LAB/copy: {file.managed: [source: 'salt://large']}",
+        "grep wchar /proc/$PPID/io >$LAB/written: cmd.run\n\
+         $LAB/copy: {file.managed: [source: 'salt://large']}",
     )?;
     lab.push()?;
     let (jid, struck) = loop {
@@ -161,22 +187,39 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
             break interrupted;
         }
     };
-    lab.shell.until(&format!("test $(cat $LAB/minion-1/data/objects/{id}* | wc -c) -gt {}", bytes / 2))?;
+    lab.shell.until(&format!(
+        "test $(cat $LAB/minion-1/data/objects/{id}* | wc -c) -gt {}",
+        bytes / 2
+    ))?;
     restart_first_agent(lab)?;
     let returns = lab.ended((struck + 1) % 3, &jid).await?.returns;
     ensure!(returns.values().all(|view| view.success), "{returns:?}");
-    let written: u64 =
-        lab.shell.run("cd $LAB && cmp salt/large copy && rm salt/large && cut -d' ' -f2 written")?.parse()?;
-    ensure!((bytes..bytes + bytes / 8).contains(&written), "{written} bytes were fetched for a file of {bytes}");
+    let written: u64 = lab
+        .shell
+        .run("cd $LAB && cmp salt/large copy && rm salt/large && cut -d' ' -f2 written")?
+        .parse()?;
+    ensure!(
+        (bytes..bytes + bytes / 8).contains(&written),
+        "{written} bytes were fetched for a file of {bytes}"
+    );
     start(lab, struck).await
 }
 
-/// The job and the master that was killed under it; `None` if the transfer was faster than this process.
-async fn interrupt_transfer(lab: &mut Lab, id: &str, bytes: u64) -> anyhow::Result<Option<(String, usize)>> {
+/// The job and the master that was killed under it; `None` if the transfer was faster than this
+/// process.
+async fn interrupt_transfer(
+    lab: &mut Lab,
+    id: &str,
+    bytes: u64,
+) -> anyhow::Result<Option<(String, usize)>> {
     let struck = lab.world.master_of(0, "minion-1").await?;
     let whole = lab.path(&format!("minion-1/data/objects/{id}"));
-    let held =
-        || whole.with_extension("part").metadata().map_or(bytes * u64::from(whole.exists()), |found| found.len());
+    let held = || {
+        whole
+            .with_extension("part")
+            .metadata()
+            .map_or(bytes * u64::from(whole.exists()), |found| found.len())
+    };
     let jid = lab.shell.start("minion-1 state.apply large")?;
     let arrival = async {
         while held() < bytes / 4 {

@@ -1,4 +1,5 @@
-//! States and files from masters: what operators type, and what happens when masters fail in the middle.
+//! States and files from masters: what operators type, and what happens when masters fail in the
+//! middle.
 
 mod commands;
 pub mod failover;
@@ -29,7 +30,10 @@ impl Lab {
     /// Writes a file, with the lab's directory for `$LAB`.
     fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {
         fs::create_dir_all(self.path(path).with_file_name(""))?;
-        Ok(fs::write(self.path(path), text.replace("$LAB", &self.world.dir.path().to_string_lossy()))?)
+        Ok(fs::write(
+            self.path(path),
+            text.replace("$LAB", &self.world.dir.path().to_string_lossy()),
+        )?)
     }
 
     fn push(&self) -> anyhow::Result<()> {
@@ -38,8 +42,13 @@ impl Lab {
 
     /// The job as one master has it once it is over.
     async fn ended(&self, master: usize, jid: &str) -> anyhow::Result<JobView> {
-        let view = jobs::wait(&mut self.world.cluster.client(master), jid.parse()?, 4 * SETTLE).await?;
-        anyhow::ensure!(view.summary.state == JobState::Done && view.missing.is_empty(), "missing: {:?}", view.missing);
+        let view =
+            jobs::wait(&mut self.world.cluster.client(master), jid.parse()?, 4 * SETTLE).await?;
+        anyhow::ensure!(
+            view.summary.state == JobState::Done && view.missing.is_empty(),
+            "missing: {:?}",
+            view.missing
+        );
         Ok(view)
     }
 }

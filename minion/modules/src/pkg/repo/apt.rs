@@ -1,4 +1,5 @@
-//! Repositories of apt. One that is configured already is changed where it stands, whatever `file` says, unless `clean_file` is set.
+//! Repositories of apt. One that is configured already is changed where it stands, whatever `file`
+//! says, unless `clean_file` is set.
 
 use super::Edit;
 use super::keys::Key;
@@ -20,19 +21,30 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     let mut wanted = Entry { enabled, ..entry(args)? };
     // apt reads none of its sources if one of them breaks this rule.
     if wanted.dist.ends_with('/') != wanted.comps.is_empty() {
-        return Err(
-            ArgumentError(format!("the suite {} needs either components or a / at its end", wanted.dist)).into()
-        );
+        return Err(ArgumentError(format!(
+            "the suite {} needs either components or a / at its end",
+            wanted.dist
+        ))
+        .into());
     }
     let key = Key::read(host, args, wanted.options.get("signed-by"))?;
     let cleans = args.flag("clean_file", false)?;
-    let path = if cleans { args.required_text("file")? } else { args.filled_line("file")?.unwrap_or(MAIN_FILE.into()) };
+    let path = if cleans {
+        args.required_text("file")?
+    } else {
+        args.filled_line("file")?.unwrap_or(MAIN_FILE.into())
+    };
     let own = SourceFile { text: host.read_config(&path)?, path: path.into() };
-    let others: Vec<SourceFile> = files(host)?.into_iter().filter(|file| file.path != own.path).collect();
+    let others: Vec<SourceFile> =
+        files(host)?.into_iter().filter(|file| file.path != own.path).collect();
 
-    let all = [&own].into_iter().chain(&others).flat_map(|file| file.entries().map(move |entry| (file, entry)));
+    let all = [&own]
+        .into_iter()
+        .chain(&others)
+        .flat_map(|file| file.entries().map(move |entry| (file, entry)));
     let found: Vec<_> = all.filter(|(_, entry)| entry.overlaps(&wanted)).collect();
-    // Of several, the closest is meant. One that is commented out counts only where there is no other.
+    // Of several, the closest is meant. One that is commented out counts only where there is no
+    // other.
     let closest = found.iter().min_by_key(|(_, entry)| {
         (entry.architectures() != wanted.architectures(), !entry.enabled, !entry.satisfies(&wanted))
     });
@@ -41,7 +53,8 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     }
     let closest = closest.map(|(_, entry)| entry);
     let consolidates = args.flag("consolidate", false)?;
-    let is_cluttered = (cleans && own.entries().any(|entry| entry.enabled && !entry.satisfies(&wanted)))
+    let is_cluttered = (cleans
+        && own.entries().any(|entry| entry.enabled && !entry.satisfies(&wanted)))
         || (consolidates && found.iter().filter(|(_, entry)| entry.satisfies(&wanted)).count() > 1);
     if !is_cluttered && closest.is_some_and(|entry| entry.satisfies(&wanted)) {
         return Ok(Edit { key: key.filter(|key| key.is_missing(host)), ..Edit::default() });
@@ -66,9 +79,16 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
 
 fn manage_ppa(host: &Host, args: &Args, ppa: &str, enabled: bool) -> Result<Edit, FunctionError> {
     args.refuse("ppa_auth", "a private PPA is named by its deb line")?;
-    let is_active = files(host)?.iter().flat_map(SourceFile::entries).any(|entry| entry.enabled && is_of(ppa, &entry));
-    let program = host.tool("add-apt-repository --yes --no-update").args((!enabled).then_some("--remove"));
-    Ok(Edit { program: (is_active != enabled).then(|| program.arg(format!("ppa:{ppa}"))), ..Edit::default() })
+    let is_active = files(host)?
+        .iter()
+        .flat_map(SourceFile::entries)
+        .any(|entry| entry.enabled && is_of(ppa, &entry));
+    let program =
+        host.tool("add-apt-repository --yes --no-update").args((!enabled).then_some("--remove"));
+    Ok(Edit {
+        program: (is_active != enabled).then(|| program.arg(format!("ppa:{ppa}"))),
+        ..Edit::default()
+    })
 }
 
 pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
@@ -86,15 +106,20 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
             })
         }
     };
-    let keyid =
-        args.filled_line("keyid")?.filter(|_| !files.is_empty()).map(|id| word("keyid", &id, "")).transpose()?;
+    let keyid = args
+        .filled_line("keyid")?
+        .filter(|_| !files.is_empty())
+        .map(|id| word("keyid", &id, ""))
+        .transpose()?;
     Ok(Edit { key: None, files, program: keyid.map(|id| host.tool("apt-key del").arg(id)) })
 }
 
 pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     let mut by_uri = BTreeMap::<String, Vec<Value>>::new();
     for file in files(host)? {
-        for entry in file.entries().map(|entry| Entry { uri: without_password(&entry.uri), ..entry }) {
+        for entry in
+            file.entries().map(|entry| Entry { uri: without_password(&entry.uri), ..entry })
+        {
             let option = |name: &str| entry.options.get(name).map_or("", String::as_str);
             by_uri.entry(entry.uri.clone()).or_default().push(json!({
                 "file": file.path.to_string_lossy(), "type": entry.kind, "uri": entry.uri, "dist": entry.dist,
@@ -108,21 +133,33 @@ pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
 
 fn files(host: &Host) -> Result<Vec<SourceFile>, FunctionError> {
     let mut paths = host.children("/etc/apt/sources.list.d")?;
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "list" || extension == "sources"));
+    paths.retain(|path| {
+        path.extension().is_some_and(|extension| extension == "list" || extension == "sources")
+    });
     paths.insert(0, MAIN_FILE.into());
     paths.into_iter().map(|path| Ok(SourceFile { text: host.read_config(&path)?, path })).collect()
 }
 
 /// The new texts of the files that `edit` changes.
-fn edited(files: &[SourceFile], mut edit: impl FnMut(Entry) -> Option<Entry>) -> Vec<(PathBuf, String)> {
+fn edited(
+    files: &[SourceFile],
+    mut edit: impl FnMut(Entry) -> Option<Entry>,
+) -> Vec<(PathBuf, String)> {
     let texts = files.iter().map(|file| (file, file.edited(&mut edit)));
-    texts.filter(|(file, text)| *text != file.text).map(|(file, text)| (file.path.clone(), text)).collect()
+    texts
+        .filter(|(file, text)| *text != file.text)
+        .map(|(file, text)| (file.path.clone(), text))
+        .collect()
 }
 
 /// The line in `name`, with what further arguments say about it.
 fn entry(args: &Args) -> Result<Entry, ArgumentError> {
     let name = line("name", args.required_text("name")?.trim())?;
-    let refuse = || ArgumentError(format!("{name:?} is no line of sources.list: write `deb URI SUITE COMPONENT`"));
+    let refuse = || {
+        ArgumentError(format!(
+            "{name:?} is no line of sources.list: write `deb URI SUITE COMPONENT`"
+        ))
+    };
     let mut entry = Entry::parse(&name).ok_or_else(refuse)?;
     entry.dist = args.filled_line("dist")?.unwrap_or(entry.dist);
     if args.get("comps").is_some() {
@@ -141,7 +178,8 @@ fn entry(args: &Args) -> Result<Entry, ArgumentError> {
 
 /// `owner/archive`.
 fn ppa(args: &Args) -> Result<Option<String>, ArgumentError> {
-    let ppa = args.filled_line("ppa")?.or(args.text("name")?.filter(|name| name.starts_with("ppa:")));
+    let ppa =
+        args.filled_line("ppa")?.or(args.text("name")?.filter(|name| name.starts_with("ppa:")));
     ppa.map(|ppa| word("ppa", ppa.trim_start_matches("ppa:"), "/.+-_")).transpose()
 }
 

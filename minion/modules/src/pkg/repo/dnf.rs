@@ -1,4 +1,5 @@
-//! Repositories of dnf: sections of the files in `/etc/yum.repos.d`. Settings that a state does not name stay.
+//! Repositories of dnf: sections of the files in `/etc/yum.repos.d`. Settings that a state does not
+//! name stay.
 
 use super::Edit;
 use crate::host::without_password;
@@ -33,7 +34,10 @@ impl Section {
     }
 
     fn text(&self) -> String {
-        let settings = self.settings.iter().map(|(name, value)| format!("{name}={}", value.replace('\n', "\n ")));
+        let settings = self
+            .settings
+            .iter()
+            .map(|(name, value)| format!("{name}={}", value.replace('\n', "\n ")));
         file_of([format!("[{}]", self.id)].into_iter().chain(settings).chain(self.comments.clone()))
     }
 
@@ -48,19 +52,32 @@ impl Section {
 
 fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
     let mut sections: Vec<Section> = Vec::new();
-    for path in host.children(DIR)?.into_iter().filter(|path| path.extension().is_some_and(|end| end == "repo")) {
+    for path in host
+        .children(DIR)?
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|end| end == "repo"))
+    {
         let mut end = 0;
         for raw in host.read_config(&path)?.split_inclusive('\n') {
             let start = end;
             let line = raw.trim();
             end += raw.len();
             if let Some(id) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-                sections.push(Section { id: id.into(), path: path.clone(), range: start..end, ..Section::default() });
-            } else if let Some(section) = sections.last_mut().filter(|last| last.path == path && !line.is_empty()) {
+                sections.push(Section {
+                    id: id.into(),
+                    path: path.clone(),
+                    range: start..end,
+                    ..Section::default()
+                });
+            } else if let Some(section) =
+                sections.last_mut().filter(|last| last.path == path && !line.is_empty())
+            {
                 section.range.end = end;
                 match (line.split_once('='), section.settings.last_mut()) {
                     _ if line.starts_with(['#', ';']) => section.comments.push(line.into()),
-                    (_, Some((_, value))) if raw.starts_with([' ', '\t']) => value.extend(["\n", line]),
+                    (_, Some((_, value))) if raw.starts_with([' ', '\t']) => {
+                        value.extend(["\n", line])
+                    }
                     (Some((name, value)), _) => section.set(name.trim(), value.trim().into()),
                     (None, _) => section.comments.push(line.into()),
                 }
@@ -75,7 +92,9 @@ fn find(host: &Host, args: &Args) -> Result<Option<Section>, FunctionError> {
     let name = args.required_text("name")?;
     let copr = args.filled_line("copr")?;
     let end = copr.map(|copr| format!(":{}", copr.replace('/', ":").replace('@', "group_")));
-    let is_meant = |id: &str| end.as_ref().map_or(id == name, |end| id.starts_with("copr:") && id.ends_with(end));
+    let is_meant = |id: &str| {
+        end.as_ref().map_or(id == name, |end| id.starts_with("copr:") && id.ends_with(end))
+    };
     Ok(sections(host)?.into_iter().find(|section| is_meant(&section.id)))
 }
 
@@ -94,28 +113,45 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
             let settings = vec![("name".into(), id.clone())];
             Section { id, path, settings, ..Section::default() }
         }
-        None => return Err(ArgumentError("a new repository needs baseurl, mirrorlist or metalink".into()).into()),
+        None => {
+            return Err(ArgumentError(
+                "a new repository needs baseurl, mirrorlist or metalink".into(),
+            )
+            .into());
+        }
     };
     let before = section.text();
-    section.settings.retain(|(name, _)| !is_located || !LOCATIONS.contains(&name.as_str()) || args.get(name).is_some());
+    section.settings.retain(|(name, _)| {
+        !is_located || !LOCATIONS.contains(&name.as_str()) || args.get(name).is_some()
+    });
     if let Some(name) = args.filled_line("humanname")? {
         section.set("name", name);
     }
     for (name, value) in args.keywords() {
-        let text = value.as_bool().map_or(args.texts(name)?.join(" "), |flag| u8::from(flag).to_string());
+        let text =
+            value.as_bool().map_or(args.texts(name)?.join(" "), |flag| u8::from(flag).to_string());
         match Vec::from_iter(text.trim().lines().map(str::trim)).join("\n") {
             text if text.is_empty() => section.settings.retain(|(known, _)| known != name),
             text => section.set(&word("a setting", name, "_")?, text),
         }
     }
-    if !enabled || section.range.is_empty() || section.settings.iter().any(|(name, _)| name == "enabled") {
+    if !enabled
+        || section.range.is_empty()
+        || section.settings.iter().any(|(name, _)| name == "enabled")
+    {
         section.set("enabled", u8::from(enabled).to_string());
     }
     if args.get("comments").is_some() {
-        let comment = |text: &String| line("comments", format!("# {}", text.trim_start_matches(['#', ' '])).trim());
+        let comment = |text: &String| {
+            line("comments", format!("# {}", text.trim_start_matches(['#', ' '])).trim())
+        };
         section.comments = args.texts("comments")?.iter().map(comment).collect::<Result<_, _>>()?;
     }
-    if section.text() == before { Ok(Edit::default()) } else { section.replace_with(host, &section.text()) }
+    if section.text() == before {
+        Ok(Edit::default())
+    } else {
+        section.replace_with(host, &section.text())
+    }
 }
 
 pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
@@ -125,7 +161,9 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
 pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     let describe = |section: Section| {
         let public = section.settings.into_iter().filter(|(name, _)| !name.ends_with("password"));
-        let shown = |value: &str| value.split_inclusive([' ', ',', '\n']).map(without_password).collect::<String>();
+        let shown = |value: &str| {
+            value.split_inclusive([' ', ',', '\n']).map(without_password).collect::<String>()
+        };
         let mut settings: Map = public.map(|(name, value)| (name, shown(&value).into())).collect();
         settings.insert("file".into(), section.path.to_string_lossy().into());
         (section.id, settings)

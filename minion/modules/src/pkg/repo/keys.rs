@@ -1,6 +1,7 @@
 //! The signing key of an apt repository.
 //!
-//! **Invariant.** The key of a repository with `signed-by` goes into that file and is trusted for no other repository.
+//! **Invariant.** The key of a repository with `signed-by` goes into that file and is trusted for
+//! no other repository.
 
 use crate::host::cannot;
 use crate::words::word;
@@ -22,14 +23,24 @@ enum Origin {
 }
 
 impl Key {
-    pub(super) fn read(host: &Host, args: &Args, signed_by: Option<&String>) -> Result<Option<Self>, ArgumentError> {
+    pub(super) fn read(
+        host: &Host,
+        args: &Args,
+        signed_by: Option<&String>,
+    ) -> Result<Option<Self>, ArgumentError> {
         args.at_most_one(&["key_url", "key_text"])?;
         let origin = if args.get("keyid").is_some() {
-            let ids = args.items("keyid")?.iter().map(|id| word("keyid", id, " ")).collect::<Result<_, _>>()?;
+            let ids = args
+                .items("keyid")?
+                .iter()
+                .map(|id| word("keyid", id, " "))
+                .collect::<Result<_, _>>()?;
             Origin::Server { server: args.required_text("keyserver")?, ids }
         } else if let Some(url) = args.filled_line("key_url")? {
             if url.starts_with("http:") && !args.flag("allow_insecure_key", true)? {
-                return Err(ArgumentError("key_url is not encrypted: use https, or set allow_insecure_key".into()));
+                return Err(ArgumentError(
+                    "key_url is not encrypted: use https, or set allow_insecure_key".into(),
+                ));
             }
             Origin::Url { url, saltenv: args.saltenv().into() }
         } else if let Some(text) = args.text("key_text")? {
@@ -40,7 +51,8 @@ impl Key {
         let keyring = signed_by.map(PathBuf::from).filter(|path| path.is_absolute());
         if keyring.is_none() && !(args.flag("aptkey", true)? && host.has_tool("apt-key")) {
             return Err(ArgumentError(
-                "without apt-key a key needs a file: add [signed-by=/etc/apt/keyrings/NAME.gpg]".into(),
+                "without apt-key a key needs a file: add [signed-by=/etc/apt/keyrings/NAME.gpg]"
+                    .into(),
             ));
         }
         Ok(Some(Self { origin, keyring }))
@@ -61,12 +73,19 @@ impl Key {
                 host.output(&gpg.args(["--armor", "--export"]).args(&ids))?.into_bytes()
             }
         };
-        let no_key = || FunctionError::Failed("The repository's key is no OpenPGP key: check key_url or key_text".into());
+        let no_key = || {
+            FunctionError::Failed(
+                "The repository's key is no OpenPGP key: check key_url or key_text".into(),
+            )
+        };
         let packets = packets(&key).ok_or_else(no_key)?;
         let Some(keyring) = self.keyring else {
             let file = dir.path().join("key.gpg");
             std::fs::write(&file, packets).map_err(cannot("write", &file))?;
-            return host.run(&host.tool("apt-key add").arg(file.to_string_lossy()))?.checked().map(drop);
+            return host
+                .run(&host.tool("apt-key add").arg(file.to_string_lossy()))?
+                .checked()
+                .map(drop);
         };
         keyring.parent().map(|dir| host.create_dirs(dir)).transpose()?;
         // apt tells the two encodings apart by the file's name.
@@ -75,15 +94,18 @@ impl Key {
     }
 }
 
-/// A key without its ASCII armor (RFC 4880, section 6.2), so that the host needs no gpg. apt judges the content.
+/// A key without its ASCII armor (RFC 4880, section 6.2), so that the host needs no gpg. apt judges
+/// the content.
 fn packets(key: &[u8]) -> Option<Vec<u8>> {
     if !key.first()?.is_ascii() {
         return Some(key.to_vec());
     }
     let mut packets = Vec::new();
-    for block in String::from_utf8_lossy(key).split("-----BEGIN PGP PUBLIC KEY BLOCK-----").skip(1) {
+    for block in String::from_utf8_lossy(key).split("-----BEGIN PGP PUBLIC KEY BLOCK-----").skip(1)
+    {
         let lines = block.split_once("-----END")?.0.lines().map(str::trim);
-        let body: String = lines.filter(|line| !line.contains(':') && !line.starts_with('=')).collect();
+        let body: String =
+            lines.filter(|line| !line.contains(':') && !line.starts_with('=')).collect();
         packets.extend(BASE64_STANDARD.decode(body).ok()?);
     }
     (!packets.is_empty()).then_some(packets)

@@ -1,6 +1,7 @@
 //! `pkgrepo.*`: the repositories of apt and dnf.
 //!
-//! A look works out the new text of the files concerned; the act brings the keys first, then writes, then refreshes.
+//! A look works out the new text of the files concerned; the act brings the keys first, then
+//! writes, then refreshes.
 
 mod apt;
 mod dnf;
@@ -8,7 +9,10 @@ mod keys;
 mod sources;
 
 use super::{Refreshed, refresh};
-use crate::{Args, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, StateResult, State, parameters};
+use crate::{
+    Args, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes, Program, State,
+    StateResult, parameters,
+};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -22,21 +26,21 @@ pub(crate) const STATES: &[State] = &[
     },
     State {
         name: "pkgrepo.managed",
-        doc: "A repository is configured. For apt the name is its line; for dnf its id, and further arguments are its settings.",
+        doc: "A repository is configured. For apt the name is its line; \
+              for dnf its id, and further arguments are its settings.",
         parameters: parameters!(
-            "name, ppa=None, copr=None, aptkey=True, enabled=None, disabled=None, humanname=None, comments=None, \
-             file=None, clean_file=False, consolidate=False, dist=None, comps=None, architectures=None, signedby=None, \
-             trusted=None, key_url=None, key_text=None, keyid=None, keyserver=None, allow_insecure_key=True, \
-             refresh=True, refresh_db=None, lock_timeout=120, **kwargs"
+            "name, ppa=None, copr=None, aptkey=True, enabled=None, disabled=None, humanname=None, \
+             comments=None, file=None, clean_file=False, consolidate=False, dist=None, comps=None, \
+             architectures=None, signedby=None, trusted=None, key_url=None, key_text=None, \
+             keyid=None, keyserver=None, allow_insecure_key=True, refresh=True, refresh_db=None, \
+             lock_timeout=120, **kwargs"
         ),
         look: managed,
         watch: None,
     },
 ];
 
-pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("pkg.list_repos", list_repos),
-];
+pub(crate) const FUNCTIONS: &[Function] = &[Function::reads("pkg.list_repos", list_repos)];
 
 /// What has to be done for a repository.
 #[derive(Default)]
@@ -66,7 +70,9 @@ fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
     match host.grain("os_family").unwrap_or_default() {
         "Debian" => Ok(true),
         "RedHat" => Ok(false),
-        other => Err(FunctionError::Failed(format!("Repositories of {other:?} are not managed here: use file.managed"))),
+        other => Err(FunctionError::Failed(format!(
+            "Repositories of {other:?} are not managed here: use file.managed"
+        ))),
     }
 }
 
@@ -75,20 +81,31 @@ fn managed(host: &Host, args: &Args) -> Looked {
     args.refuse("repo", "the repository is given as name")?;
     let name = args.required_text("name")?;
     let enabled = args.flag("enabled", !args.flag("disabled", false)?)?;
-    let edit = if uses_apt(host)? { apt::manage(host, args, enabled) } else { dnf::manage(host, args, enabled) }?;
+    let edit = if uses_apt(host)? {
+        apt::manage(host, args, enabled)
+    } else {
+        dnf::manage(host, args, enabled)
+    }?;
     if edit.is_empty() {
         return Found::as_wanted(format!("Package repo '{name}' already configured"));
     }
     let refreshes = uses_apt(host)? && args.flag("refresh_db", args.flag("refresh", true)?)?;
     let changes = json!({"repo": name});
     let args = args.clone();
-    Found::differs(StateResult::new(format!("Package repo '{name}' would be configured."), changes.clone()), move |host| {
-        edit.apply(host)?;
-        if refreshes && let Err(failure) = refresh(host, &args) {
-            return Ok(StateResult::new(format!("Failed to configure repo '{name}': {failure}"), changes).failed());
-        }
-        Ok(StateResult::new(format!("Configured package repo '{name}'"), changes))
-    })
+    Found::differs(
+        StateResult::new(format!("Package repo '{name}' would be configured."), changes.clone()),
+        move |host| {
+            edit.apply(host)?;
+            if refreshes && let Err(failure) = refresh(host, &args) {
+                return Ok(StateResult::new(
+                    format!("Failed to configure repo '{name}': {failure}"),
+                    changes,
+                )
+                .failed());
+            }
+            Ok(StateResult::new(format!("Configured package repo '{name}'"), changes))
+        },
+    )
 }
 
 fn absent(host: &Host, args: &Args) -> Looked {
@@ -98,10 +115,13 @@ fn absent(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("Package repo {name} is absent"));
     }
     let changes = json!({"repo": name});
-    Found::differs(StateResult::new(format!("Package repo '{name}' will be removed."), changes.clone()), move |host| {
-        edit.apply(host)?;
-        Ok(StateResult::new(format!("Removed repo {name}"), changes))
-    })
+    Found::differs(
+        StateResult::new(format!("Package repo '{name}' will be removed."), changes.clone()),
+        move |host| {
+            edit.apply(host)?;
+            Ok(StateResult::new(format!("Removed repo {name}"), changes))
+        },
+    )
 }
 
 fn list_repos(host: &Host, _: &Args) -> Outcomes {

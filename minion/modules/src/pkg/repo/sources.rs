@@ -34,9 +34,12 @@ impl Entry {
         let enabled = !line.trim_start().starts_with('#');
         let line = line.trim_start_matches(['#', ' ', '\t']);
         let (line, comment) = line.split_once('#').unwrap_or((line, ""));
-        let (kind, rest) = line.split_once([' ', '\t']).filter(|(kind, _)| matches!(*kind, "deb" | "deb-src"))?;
-        let (options, rest) =
-            rest.trim_start().strip_prefix('[').map_or(Some(("", rest)), |rest| rest.split_once(']'))?;
+        let (kind, rest) =
+            line.split_once([' ', '\t']).filter(|(kind, _)| matches!(*kind, "deb" | "deb-src"))?;
+        let (options, rest) = rest
+            .trim_start()
+            .strip_prefix('[')
+            .map_or(Some(("", rest)), |rest| rest.split_once(']'))?;
         let options = options.split_whitespace().filter_map(|option| option.split_once('='));
         let mut words = rest.split_whitespace().map(str::to_owned);
         Some(Self {
@@ -70,7 +73,8 @@ impl Entry {
     }
 
     pub(super) fn line(&self) -> String {
-        let options: Vec<String> = self.options.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let options: Vec<String> =
+            self.options.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let mut words = vec![format!("{}{}", if self.enabled { "" } else { "# " }, self.kind)];
         words.extend((!options.is_empty()).then(|| format!("[{}]", options.join(" "))));
         words.extend([&self.uri, &self.dist].into_iter().chain(&self.comps).cloned());
@@ -79,12 +83,18 @@ impl Entry {
     }
 
     fn stanza(&self) -> String {
-        let mut lines =
-            Vec::from_iter((!self.comment.is_empty()).then(|| format!("# {}", self.comment.replace('\n', "\n# "))));
+        let mut lines = Vec::from_iter(
+            (!self.comment.is_empty()).then(|| format!("# {}", self.comment.replace('\n', "\n# "))),
+        );
         lines.push(format!("Types: {}\nURIs: {}\nSuites: {}", self.kind, self.uri, self.dist));
-        lines.extend((!self.comps.is_empty()).then(|| format!("Components: {}", self.comps.join(" "))));
+        lines.extend(
+            (!self.comps.is_empty()).then(|| format!("Components: {}", self.comps.join(" "))),
+        );
         for (name, value) in &self.options {
-            let field = FIELDS.iter().find(|(option, _)| option == name).map_or(name.as_str(), |(_, field)| field);
+            let field = FIELDS
+                .iter()
+                .find(|(option, _)| option == name)
+                .map_or(name.as_str(), |(_, field)| field);
             lines.push(format!("{field}: {}", value.replace(',', " ")));
         }
         lines.extend((!self.enabled).then(|| "Enabled: no".into()));
@@ -98,7 +108,9 @@ impl Entry {
         for line in stanza.lines() {
             if let Some(comment) = line.strip_prefix('#') {
                 shared.comment = format!("{}\n{}", shared.comment, comment.trim()).trim().into();
-            } else if let Some((_, value)) = fields.last_mut().filter(|_| line.starts_with([' ', '\t'])) {
+            } else if let Some((_, value)) =
+                fields.last_mut().filter(|_| line.starts_with([' ', '\t']))
+            {
                 value.extend(["\n", line]);
             } else if let Some((field, value)) = line.split_once(':') {
                 fields.push((field.to_lowercase(), value.trim().into()));
@@ -112,18 +124,28 @@ impl Entry {
                 "uris" => uris = words,
                 "suites" => dists = words,
                 "components" => shared.comps = words,
-                "enabled" => shared.enabled = !matches!(value.to_lowercase().as_str(), "no" | "false" | "off" | "0"),
+                "enabled" => {
+                    shared.enabled =
+                        !matches!(value.to_lowercase().as_str(), "no" | "false" | "off" | "0")
+                }
                 _ => {
-                    let option = FIELDS.iter().find(|(_, known)| known.eq_ignore_ascii_case(&field));
+                    let option =
+                        FIELDS.iter().find(|(_, known)| known.eq_ignore_ascii_case(&field));
                     let value = if value.contains('\n') { value } else { words.join(",") };
-                    shared.options.insert(option.map_or(field, |(option, _)| (*option).into()), value);
+                    shared
+                        .options
+                        .insert(option.map_or(field, |(option, _)| (*option).into()), value);
                 }
             }
         }
         let mut entries = Vec::new();
         for (kind, uri) in kinds.iter().flat_map(|kind| uris.iter().map(move |uri| (kind, uri))) {
-            let entry =
-                |dist: &String| Self { kind: kind.clone(), uri: uri.clone(), dist: dist.clone(), ..shared.clone() };
+            let entry = |dist: &String| Self {
+                kind: kind.clone(),
+                uri: uri.clone(),
+                dist: dist.clone(),
+                ..shared.clone()
+            };
             entries.extend(dists.iter().map(entry));
         }
         entries
@@ -169,7 +191,14 @@ impl SourceFile {
 
     fn blocks(&self) -> impl Iterator<Item = (&str, Vec<Entry>)> {
         self.text.split_inclusive(self.separator()).map(|block| {
-            (block, if self.is_deb822() { Entry::parse_stanza(block) } else { Vec::from_iter(Entry::parse(block)) })
+            (
+                block,
+                if self.is_deb822() {
+                    Entry::parse_stanza(block)
+                } else {
+                    Vec::from_iter(Entry::parse(block))
+                },
+            )
         })
     }
 

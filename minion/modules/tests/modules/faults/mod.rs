@@ -1,13 +1,18 @@
 //! What every state function has to pass, with a row in a [table] for each.
 //!
-//! 1. A wrong argument is refused with the usage. A look foretells the change and makes none; after the act neither finds more to do.
-//! 2. On a full disk, and when a program of it is killed, it fails and says why, or has done all its work.
-//! 3. After these, and after its run was killed, the next run leaves the host as an undisturbed one does.
+//! 1. A wrong argument is refused with the usage. A look foretells the change and makes none; after
+//!    the act neither finds more to do.
+//! 2. On a full disk, and when a program of it is killed, it fails and says why, or has done all
+//!    its work.
+//! 3. After these, and after its run was killed, the next run leaves the host as an undisturbed one
+//!    does.
 //!
-//! **Caveat.** A kill strikes at the first write and between programs. An act that is one request to a server or the kernel is killed only
-//! before that request; that it is carried out as a whole is the server's promise.
+//! **Caveat.** A kill strikes at the first write and between programs. An act that is one request
+//! to a server or the kernel is killed only before that request; that it is carried out as a whole
+//! is the server's promise.
 //!
-//! The tests are in `long`. `SALTERN_FAULTS=file.,git.latest` tries only the functions that begin so.
+//! The tests are in `long`. `SALTERN_FAULTS=file.,git.latest` tries only the functions that begin
+//! so.
 
 mod table;
 mod victim;
@@ -51,7 +56,9 @@ struct Trial<'a> {
 pub fn check(table: &str, root: Root) {
     let dir = tempfile::tempdir().expect("a directory");
     let (disk, root) = match root {
-        Root::Directory => (dir.path().display().to_string(), format!("{}/host", dir.path().display())),
+        Root::Directory => {
+            (dir.path().display().to_string(), format!("{}/host", dir.path().display()))
+        }
         Root::Machine => ("/srv/disk".into(), "/".into()),
     };
     let chosen = std::env::var("SALTERN_FAULTS").unwrap_or_default();
@@ -63,7 +70,8 @@ pub fn check(table: &str, root: Root) {
         }
         if chosen.split(',').any(|start| row.function.starts_with(start)) {
             let wrong = trial.complaints().unwrap_or_else(|complaint| vec![complaint]);
-            complaints.extend(wrong.iter().map(|complaint| format!("{}: {complaint}", row.function)));
+            complaints
+                .extend(wrong.iter().map(|complaint| format!("{}: {complaint}", row.function)));
         }
     }
     // So that the directory can be removed.
@@ -76,10 +84,14 @@ impl Trial<'_> {
         let (undisturbed, wanted) = self.converge()?;
         let mut faults = vec![("blocks", Fault::NoBlocks), ("write", Fault::KillAtWrite)];
         faults.extend(self.row.is("inodes").then_some(("inodes", Fault::NoInodes)));
-        faults.extend((1..=undisturbed.programs).map(|number| ("program", Fault::KillBeforeProgram(number))));
+        faults.extend(
+            (1..=undisturbed.programs).map(|number| ("program", Fault::KillBeforeProgram(number))),
+        );
         ensure!(undisturbed.programs > 0 || !self.row.is("program"), "it ran no program");
         let complaint = |(tag, fault)| match self.recover(fault, &undisturbed, &wanted) {
-            Ok(has_struck) => (self.row.is(tag) && !has_struck).then(|| format!("{fault:?} did not strike")),
+            Ok(has_struck) => {
+                (self.row.is(tag) && !has_struck).then(|| format!("{fault:?} did not strike"))
+            }
             Err(complaint) => Some(format!("{fault:?}: {complaint}")),
         };
         Ok(faults.into_iter().filter_map(complaint).collect())
@@ -90,7 +102,10 @@ impl Trial<'_> {
         let row = self.row;
         self.sh(&row.reset)?;
         let before = self.sh(&row.show)?;
-        ensure!(row.is("inert") || row.arguments.keys().any(|name| self.refuses_wrong(name)), "it refuses no argument");
+        ensure!(
+            row.is("inert") || row.arguments.keys().any(|name| self.refuses_wrong(name)),
+            "it refuses no argument"
+        );
         let foretold = self.run(&row.arguments, true);
         self.shows(&before, "after a look")?;
         let ended = victim::run(self.root, self.disk, row, None).ok_or("it was killed")?;
@@ -99,10 +114,16 @@ impl Trial<'_> {
         }
         let after = self.sh(&row.show)?;
         ensure!(foretold.result.is_none(), "it foretold no change: {foretold:?}");
-        ensure!(ended.succeeded && ended.changed && after != before, "it made no change: {ended:?}");
+        ensure!(
+            ended.succeeded && ended.changed && after != before,
+            "it made no change: {ended:?}"
+        );
         if !row.is("repeats") {
             for report in [true, false].map(|test| self.run(&row.arguments, test)) {
-                ensure!(report.result == Some(true) && report.changes == json!({}), "it has more to do: {report:?}");
+                ensure!(
+                    report.result == Some(true) && report.changes == json!({}),
+                    "it has more to do: {report:?}"
+                );
             }
             self.shows(&after, "after the second run")?;
         }
@@ -113,10 +134,12 @@ impl Trial<'_> {
         let mut arguments = self.row.arguments.clone();
         arguments.insert(name.into(), json!([[{"a": 1}]]));
         let report = self.run(&arguments, true);
-        report.result == Some(false) && report.comment.contains(&format!("Usage: {}(", self.row.function))
+        report.result == Some(false)
+            && report.comment.contains(&format!("Usage: {}(", self.row.function))
     }
 
-    /// A run with the fault, and one without. Returns whether the fault has cut the first one short.
+    /// A run with the fault, and one without. Returns whether the fault has cut the first one
+    /// short.
     fn recover(&self, fault: Fault, undisturbed: &Ended, wanted: &str) -> Result<bool, String> {
         let row = self.row;
         let (harm, remedy, says) = match fault {
@@ -128,13 +151,20 @@ impl Trial<'_> {
         self.sh(&format!("{}\n{harm}", row.reset))?;
         let ended = victim::run(self.root, self.disk, row, Some(fault));
         self.sh(remedy)?;
-        println!("{} {fault:?}: {:?}", row.function, ended.as_ref().map_or("killed", |ended| &ended.comment));
+        println!(
+            "{} {fault:?}: {:?}",
+            row.function,
+            ended.as_ref().map_or("killed", |ended| &ended.comment)
+        );
         match ended {
             Some(ended) if ended.succeeded == undisturbed.succeeded => {
                 return self.shows(wanted, "after it reported success").map(|()| false);
             }
             Some(Ended { comment, .. }) => {
-                ensure!(!comment.is_empty() && comment.contains(says), "it does not say {says:?}: {comment:?}");
+                ensure!(
+                    !comment.is_empty() && comment.contains(says),
+                    "it does not say {says:?}: {comment:?}"
+                );
             }
             None => {}
         }
@@ -155,15 +185,25 @@ impl Trial<'_> {
     fn shows(&self, wanted: &str, when: &str) -> Result<(), String> {
         let shown = self.sh(&self.row.show)?;
         let [has, needs] = [shown.as_str(), wanted].map(|text| BTreeSet::from_iter(text.lines()));
-        ensure!(shown == wanted, "{when} the host has {:?} and lacks {:?}", &has - &needs, &needs - &has);
+        ensure!(
+            shown == wanted,
+            "{when} the host has {:?} and lacks {:?}",
+            &has - &needs,
+            &needs - &has
+        );
         Ok(())
     }
 
     fn sh(&self, script: &str) -> Result<String, String> {
         let mut sh = Command::new("sh");
-        sh.args(["-ec", &format!(". \"$HERE/prelude\"\n{script}")]).envs([("HERE", HERE), ("DISK", self.disk)]);
+        sh.args(["-ec", &format!(". \"$HERE/prelude\"\n{script}")])
+            .envs([("HERE", HERE), ("DISK", self.disk)]);
         let output = sh.output().expect("sh");
-        ensure!(output.status.success(), "`{script}` failed: {}", String::from_utf8_lossy(&output.stderr));
+        ensure!(
+            output.status.success(),
+            "`{script}` failed: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
@@ -174,5 +214,10 @@ fn every_state_function_has_a_row_that_cuts_it_short() {
     rows.retain(|row| ["write", "program", "halfway", "inert"].iter().any(|tag| row.is(tag)));
     let tried: BTreeSet<&str> = rows.iter().map(|row| row.function.as_str()).collect();
     let all: BTreeSet<&str> = all_states().map(|state| state.name).collect();
-    assert!(tried == all, "add rows to a table in {HERE} for {:?}; unknown: {:?}", &all - &tried, &tried - &all);
+    assert!(
+        tried == all,
+        "add rows to a table in {HERE} for {:?}; unknown: {:?}",
+        &all - &tried,
+        &tried - &all
+    );
 }

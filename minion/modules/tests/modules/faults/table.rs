@@ -9,7 +9,8 @@
 //!   TAG… FUNCTION {ARGUMENTS}
 //! ```
 //!
-//! A setting holds until it is set again. Scripts have the functions of `prelude`; they and the arguments have `$DISK`.
+//! A setting holds until it is set again. Scripts have the functions of `prelude`; they and the
+//! arguments have `$DISK`.
 //!
 //! | tag | |
 //! |---|---|
@@ -27,7 +28,8 @@ pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/fault
 
 pub const TABLES: [&str; 4] = ["files", "system", "packages", "servers"];
 
-const TAGS: [&str; 8] = ["blocks", "inodes", "write", "program", "halfway", "watch", "repeats", "inert"];
+const TAGS: [&str; 8] =
+    ["blocks", "inodes", "write", "program", "halfway", "watch", "repeats", "inert"];
 
 #[derive(Clone, Default)]
 pub struct Row {
@@ -62,7 +64,8 @@ pub fn read(table: &str, disk: &str) -> Vec<Row> {
                 let (words, arguments) = line.split_at(line.find('{').expect(line));
                 row.tags = words.split_whitespace().map(Into::into).collect();
                 row.function = row.tags.pop().expect(line);
-                row.arguments = serde_json::from_str(&arguments.replace("$DISK", disk)).expect(line);
+                row.arguments =
+                    serde_json::from_str(&arguments.replace("$DISK", disk)).expect(line);
                 assert!(row.tags.iter().all(|tag| TAGS.contains(&tag.as_str())), "{line}");
                 rows.push(row.clone());
                 row.once.clear();

@@ -36,7 +36,8 @@ pub struct Ended {
     pub programs: u64,
 }
 
-/// Counts programs: the minion reads the wall clock for the mark of each one that it starts. Its few other readings count too.
+/// Counts programs: the minion reads the wall clock for the mark of each one that it starts. Its
+/// few other readings count too.
 #[derive(Default)]
 struct Counter {
     programs: AtomicU64,
@@ -69,8 +70,14 @@ pub fn run(root: &str, disk: &str, row: &super::table::Row, fault: Option<Fault>
         "root": root, "disk": disk, "function": row.function, "arguments": row.arguments, "watch": row.is("watch"),
         "fatal": fatal, "may_write": fault != Some(Fault::KillAtWrite),
     });
-    let output = again(&format!("ulimit -c 0; exec env --default-signal TMPDIR='{disk}/tmp'"), &order.to_string());
-    if [Signal::KILL, Signal::XFSZ].iter().any(|signal| output.status.signal() == Some(signal.as_raw())) {
+    let output = again(
+        &format!("ulimit -c 0; exec env --default-signal TMPDIR='{disk}/tmp'"),
+        &order.to_string(),
+    );
+    if [Signal::KILL, Signal::XFSZ]
+        .iter()
+        .any(|signal| output.status.signal() == Some(signal.as_raw()))
+    {
         return None;
     }
     let said = String::from_utf8_lossy(&output.stdout);
@@ -87,7 +94,10 @@ pub fn run_if_victim() {
     let host = host(text("root"), text("disk"), counter.clone());
     let state = find_state(text("function")).expect("a state");
     let look = state.watch.filter(|_| order["watch"] == true).unwrap_or(state.look);
-    let found = look(&host, &state.bind(order["arguments"].as_object().expect("a mapping")).expect("bound"));
+    let found = look(
+        &host,
+        &state.bind(order["arguments"].as_object().expect("a mapping")).expect("bound"),
+    );
 
     counter.programs.store(0, Ordering::SeqCst);
     counter.fatal.store(order["fatal"].as_u64().expect("a number"), Ordering::SeqCst);
@@ -95,10 +105,14 @@ pub fn run_if_victim() {
         setrlimit(Resource::Fsize, Rlimit { current: Some(0), maximum: Some(0) }).expect("limited");
     }
     let report = found.and_then(|found| found.act(&host));
-    let report = report.unwrap_or_else(|failure| StateResult::unchanged(failure.to_string()).failed());
+    let report =
+        report.unwrap_or_else(|failure| StateResult::unchanged(failure.to_string()).failed());
     let succeeded = report.result == Some(true);
     let changed = report.changes != json!({});
     let comment = report.comment + report.changes["stderr"].as_str().unwrap_or_default();
-    println!("{ANSWER}{}", json!([succeeded, changed, comment, counter.programs.load(Ordering::SeqCst)]));
+    println!(
+        "{ANSWER}{}",
+        json!([succeeded, changed, comment, counter.programs.load(Ordering::SeqCst)])
+    );
     std::process::exit(0);
 }

@@ -5,11 +5,13 @@ use serde_json::json;
 
 const EXTRACTED: &str = "archive.extracted";
 
-const APP: &str = "mkdir -p app/bin; echo 1 >app/bin/run; chmod 755 app/bin/run; ln -s bin/run app/l; touch app/é";
+const APP: &str = "mkdir -p app/bin; echo 1 >app/bin/run; chmod 755 app/bin/run; \
+                   ln -s bin/run app/l; touch app/é";
 
 #[test]
 fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
-    let host = Sandbox::new(&format!(r#"{APP} "app/$(printf '\377 \n"\\')"; tar -czf srv/a.tgz ./app"#));
+    let host =
+        Sandbox::new(&format!(r#"{APP} "app/$(printf '\377 \n"\\')"; tar -czf srv/a.tgz ./app"#));
     let (url, requests) = host.serve();
     let archive = |more| {
         let hash = host.sh("sha256sum srv/a.tgz | cut -c-64");
@@ -46,8 +48,9 @@ fn a_zip_file_is_opened_with_its_password() {
 
 #[test]
 fn a_doubtful_archive_is_refused_before_anything_is_unpacked() {
-    let host =
-        Sandbox::new(&format!("{APP}; tar -cf a.tar app; tar -C app -cf flat.tar .; tar -C srv -cPf up.tar ../app"));
+    let host = Sandbox::new(&format!(
+        "{APP}; tar -cf a.tar app; tar -C app -cf flat.tar .; tar -C srv -cPf up.tar ../app"
+    ));
     for (more, says) in [
         (json!({"source": "/up.tar"}), "which leads out of its directory"),
         (json!({"source": "/flat.tar"}), "does not have a single top-level directory"),
@@ -71,7 +74,10 @@ fn archives_are_packed_listed_and_unpacked_by_hand() {
     ] {
         host.call(&format!("archive.{line}"));
     }
-    assert_eq!(host.call("archive.list /a.tar strip_components=1"), json!(["bin/", "bin/run", "l", "é"]));
+    assert_eq!(
+        host.call("archive.list /a.tar strip_components=1"),
+        json!(["bin/", "bin/run", "l", "é"])
+    );
     assert_eq!(host.call("archive.list /a.zip verbose=True")["top_level_dirs"], json!(["app/"]));
     host.call("archive.unzip /a.zip /out excludes=app/l,*/run");
     assert_eq!(host.sh("diff -r app srv/app; find out -type f"), "out/app/é");

@@ -8,10 +8,16 @@ use serde_json::json;
 #[tokio::test]
 async fn what_only_the_api_can_send_runs_or_is_refused_in_words() {
     let too_long = json!("x".repeat(4 << 20));
-    for (cmd, says) in
-        [(json!(["echo", "a  $b"]), "a  $b"), (json!("a\0b"), "cmd holds a zero byte"), (too_long, "Unable to run ")]
-    {
-        let call = Invocation { function: "cmd.run".into(), arguments: vec![cmd], ..Invocation::default() };
+    for (cmd, says) in [
+        (json!(["echo", "a  $b"]), "a  $b"),
+        (json!("a\0b"), "cmd holds a zero byte"),
+        (too_long, "Unable to run "),
+    ] {
+        let call = Invocation {
+            function: "cmd.run".into(),
+            arguments: vec![cmd],
+            ..Invocation::default()
+        };
         let said = saltern_modules::run(context(), call).await.value.to_string();
         assert!(said.contains(says), "{said}");
     }
@@ -19,9 +25,18 @@ async fn what_only_the_api_can_send_runs_or_is_refused_in_words() {
 
 #[tokio::test]
 async fn a_call_without_a_tree_says_so() {
-    let call =
-        Invocation { function: "cmd.script".into(), arguments: vec![json!("salt://a")], ..Invocation::default() };
-    assert!(saltern_modules::run(context(), call).await.value.to_string().contains("needs a state tree"));
+    let call = Invocation {
+        function: "cmd.script".into(),
+        arguments: vec![json!("salt://a")],
+        ..Invocation::default()
+    };
+    assert!(
+        saltern_modules::run(context(), call)
+            .await
+            .value
+            .to_string()
+            .contains("needs a state tree")
+    );
 }
 
 #[test]
@@ -31,15 +46,27 @@ fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
     assert!(host.run("cmd.run", &command, true).may_run);
     host.holds("cmd.wait", command.clone());
     host.run("cmd.run", &command, false);
-    find_state("cmd.wait").expect("a state").run_watch(&host.host, command.as_object().expect("a mapping"), false);
+    find_state("cmd.wait").expect("a state").run_watch(
+        &host.host,
+        command.as_object().expect("a mapping"),
+        false,
+    );
     assert_eq!(host.sh("cat log"), "1\n1");
-    let trial = json!({"name": "false", "stateful": [{"test_name": "echo changed=no comment=fine"}]});
+    let trial =
+        json!({"name": "false", "stateful": [{"test_name": "echo changed=no comment=fine"}]});
     assert_eq!(host.run("cmd.run", &trial, true).comment, "fine");
     host.fails("cmd.run", trial, "");
-    host.fails("cmd.run", json!({"name": "echo x", "stateful": true}), "Failed parsing script output");
+    host.fails(
+        "cmd.run",
+        json!({"name": "echo x", "stateful": true}),
+        "Failed parsing script output",
+    );
     host.fails("cmd.run", json!({"name": "true", "cwd": "/no/such"}), "Desired working directory");
-    let hidden =
-        host.run("cmd.run", &json!({"name": "echo ok; false", "success_stdout": "ok", "hide_output": true}), false);
+    let hidden = host.run(
+        "cmd.run",
+        &json!({"name": "echo ok; false", "success_stdout": "ok", "hide_output": true}),
+        false,
+    );
     assert_eq!((hidden.result, &hidden.changes["stdout"]), (Some(true), &json!("")));
 }
 
@@ -58,8 +85,14 @@ fn a_script_is_its_users_alone_and_gone_afterwards() {
 #[test]
 fn a_command_runs_below_another_root() {
     if allows("unshare --mount chroot / true") {
-        let host = Sandbox::new("cp -L --parents /bin/sh $(ldd /bin/sh | grep -o '/[^ ]*') .; touch srv/mark");
-        let report = host.run("cmd.run", &json!({"name": "echo $PWD/*", "root": host.real(""), "cwd": "/srv"}), false);
+        let host = Sandbox::new(
+            "cp -L --parents /bin/sh $(ldd /bin/sh | grep -o '/[^ ]*') .; touch srv/mark",
+        );
+        let report = host.run(
+            "cmd.run",
+            &json!({"name": "echo $PWD/*", "root": host.real(""), "cwd": "/srv"}),
+            false,
+        );
         assert_eq!(report.changes["stdout"], "/srv/mark", "{report:?}");
     }
 }
@@ -79,13 +112,21 @@ fn functions_run_as_states_in_both_forms() {
     assert_eq!(host.sh("cat f"), "a\nb\nc");
     host.fails("module.run", json!({"name": "x", "cmd.run_all": ["false"]}), "'retcode': 1");
     host.fails("module.run", json!({"name": "no.such"}), "Unavailable function: no.such.");
-    host.fails("module.run", json!({"name": "file.read"}), "'file.read' failed: Passed invalid arguments");
+    host.fails(
+        "module.run",
+        json!({"name": "file.read"}),
+        "'file.read' failed: Passed invalid arguments",
+    );
 }
 
 #[test]
 fn the_pillar_is_checked() {
     let host = Sandbox::new("");
     host.holds("test.check_pillar", json!({"name": "x", "string": "key", "integer": ["port"]}));
-    host.fails("test.check_pillar", json!({"name": "x", "listing": "key"}), "is not <class 'list'>");
+    host.fails(
+        "test.check_pillar",
+        json!({"name": "x", "listing": "key"}),
+        "is not <class 'list'>",
+    );
     host.fails("test.check_pillar", json!({"name": "x"}), "it names no key to check");
 }

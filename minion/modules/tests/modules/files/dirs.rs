@@ -6,10 +6,10 @@ use serde_json::json;
 #[test]
 fn clean_keeps_what_required_states_manage_and_what_is_excluded() {
     let host = Sandbox::new(
-        "mkdir -p d/x d/y d/r srv/r out; touch d/f d/g d/x/keep d/x/go d/y/go d/r/a d/r/b srv/r/a out/f; ln -s /out d/l",
+        "mkdir -p d/x d/y d/r srv/r out; touch d/f d/g d/x/keep d/x/go d/y/go d/r/a d/r/b srv/r/a \
+         out/f; ln -s /out d/l",
     );
-    let required =
-        json!([{"fun": "managed", "name": "/d/f"}, {"fun": "recurse", "name": "/d/r", "source": "salt://r"}]);
+    let required = json!([{"fun": "managed", "name": "/d/f"}, {"fun": "recurse", "name": "/d/r", "source": "salt://r"}]);
     host.converges(
         "file.directory",
         json!({"name": "/d/", "clean": true, "exclude_pat": "*/keep", "__required__": required}),
@@ -20,10 +20,14 @@ fn clean_keeps_what_required_states_manage_and_what_is_excluded() {
 #[test]
 fn directories_of_the_tree_are_merged_and_replace_what_is_of_another_kind() {
     let host = Sandbox::new(
-        "mkdir -p srv/a/s srv/b d/f/x; echo a | tee srv/a/f srv/a/s/f; echo b | tee srv/b/f srv/b/g srv/b/s d/s",
+        "mkdir -p srv/a/s srv/b d/f/x; echo a | tee srv/a/f srv/a/s/f; \
+         echo b | tee srv/b/f srv/b/g srv/b/s d/s",
     );
     let sources = ["salt://no", "salt://a/", "salt://b"];
-    host.converges("file.recurse", json!({"name": "/d", "source": sources, "merge": true, "clean": true}));
+    host.converges(
+        "file.recurse",
+        json!({"name": "/d", "source": sources, "merge": true, "clean": true}),
+    );
     assert_eq!(host.sh("grep -r . d | sort | xargs"), "d/f:a d/g:b d/s/f:a");
 }
 
@@ -49,19 +53,59 @@ fn what_would_destroy_something_unasked_is_refused() {
     let link = json!({"name": "/f", "target": "x"});
     for (state, arguments, says) in [
         ("file.absent", json!({"name": "/d/.."}), "Refusing to make"),
-        ("file.directory", json!({"name": "/", "clean": true}), "Refusing to clean the root directory"),
+        (
+            "file.directory",
+            json!({"name": "/", "clean": true}),
+            "Refusing to clean the root directory",
+        ),
         ("file.directory", json!({"name": "/f"}), "Specified location /f exists and is a file"),
         ("file.directory", json!({"name": "/d", "recurse": ["all"]}), "recurse does not know"),
-        ("file.directory", json!({"name": "/d", "max_depth": -1}), "has to be a whole number in its range"),
+        (
+            "file.directory",
+            json!({"name": "/d", "max_depth": -1}),
+            "has to be a whole number in its range",
+        ),
         ("file.symlink", link.clone(), "File exists where the symlink /f should be"),
-        ("file.symlink", with(&link, json!({"backupname": "d"})), "File exists where the backup target"),
-        ("file.symlink", with(&link, json!({"backupname": "d/x"})), "backupname must be an absolute path"),
-        ("file.rename", json!({"name": "/d", "source": "/d/f", "force": true}), "lie within each other"),
-        ("file.recurse", json!({"name": "/d", "source": "salt://no", "clean": true}), "the tree has no directory"),
-        ("file.recurse", json!({"name": "/d", "source": "/srv"}), "a directory can only come from salt://"),
-        ("file.recurse", json!({"name": "/f", "source": "salt://d"}), "exists and is not a directory"),
-        ("file.recurse", json!({"name": "/d", "source": "salt://d", "mode": 644}), "is not allowed here"),
-        ("file.rename", json!({"name": "/f", "source": "/l", "force": true}), "lie within each other"),
+        (
+            "file.symlink",
+            with(&link, json!({"backupname": "d"})),
+            "File exists where the backup target",
+        ),
+        (
+            "file.symlink",
+            with(&link, json!({"backupname": "d/x"})),
+            "backupname must be an absolute path",
+        ),
+        (
+            "file.rename",
+            json!({"name": "/d", "source": "/d/f", "force": true}),
+            "lie within each other",
+        ),
+        (
+            "file.recurse",
+            json!({"name": "/d", "source": "salt://no", "clean": true}),
+            "the tree has no directory",
+        ),
+        (
+            "file.recurse",
+            json!({"name": "/d", "source": "/srv"}),
+            "a directory can only come from salt://",
+        ),
+        (
+            "file.recurse",
+            json!({"name": "/f", "source": "salt://d"}),
+            "exists and is not a directory",
+        ),
+        (
+            "file.recurse",
+            json!({"name": "/d", "source": "salt://d", "mode": 644}),
+            "is not allowed here",
+        ),
+        (
+            "file.rename",
+            json!({"name": "/f", "source": "/l", "force": true}),
+            "lie within each other",
+        ),
         ("file.exists", json!({"name": "/no"}), "Specified path /no does not exist"),
         ("file.missing", json!({"name": "/f"}), "Specified path /f exists"),
     ] {

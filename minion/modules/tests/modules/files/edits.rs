@@ -7,7 +7,10 @@ use serde_json::json;
 fn edits_leave_bytes_that_are_no_utf8_alone() {
     let host = Sandbox::new(r"printf '\377\364\217\277\277\n#on\noff\nPort 22' >f; echo x >srv/t");
     let edit = |state, arguments| host.converges(state, with(&json!({"name": "/f"}), arguments));
-    edit("file.replace", json!({"pattern": r"(?P<key>port)( )(?!80)\d+", "repl": r"\g<key>\2\0700", "flags": "I"}));
+    edit(
+        "file.replace",
+        json!({"pattern": r"(?P<key>port)( )(?!80)\d+", "repl": r"\g<key>\2\0700", "flags": "I"}),
+    );
     edit("file.append", json!({"text": "a (b)", "ignore_whitespace": false}));
     edit("file.prepend", json!({"source": "salt://t", "context": {"x": 1}}));
     edit("file.comment", json!({"regex": "^off"}));
@@ -16,7 +19,9 @@ fn edits_leave_bytes_that_are_no_utf8_alone() {
         "file.blockreplace",
         json!({"marker_start": "<", "marker_end": ">", "content": "x", "insert_before_match": "80$"}),
     );
-    host.sh(r"printf '[1]\n\377\364\217\277\277\non\n#off\n<\nx\n>\nPort 80\na (b)\n' | cmp - f >&2");
+    host.sh(
+        r"printf '[1]\n\377\364\217\277\277\non\n#off\n<\nx\n>\nPort 80\na (b)\n' | cmp - f >&2",
+    );
 }
 
 #[test]
@@ -35,7 +40,11 @@ fn wrong_edits_are_refused() {
         ("file.replace", json!({"pattern": "0", "repl": r"\1"}), "has an unknown escape or group"),
         ("file.replace", json!({"pattern": "0", "repl": null}), "repl is missing"),
         ("file.replace", json!({"pattern": "0", "repl": "", "flags": ["G"]}), "is no flag: use"),
-        ("file.replace", json!({"pattern": r"(0|00)+\1(?!0|$)", "repl": ""}), "simplify the pattern"),
+        (
+            "file.replace",
+            json!({"pattern": r"(0|00)+\1(?!0|$)", "repl": ""}),
+            "simplify the pattern",
+        ),
         ("file.append", json!({}), "it needs text, source or sources"),
         ("file.append", json!({"name": "/binary", "text": "x"}), "it is binary"),
         ("file.comment", json!({"regex": "x"}), "Pattern not found"),
@@ -48,7 +57,9 @@ fn wrong_edits_are_refused() {
 
 #[test]
 fn ini_files_keep_comments_order_and_repeated_options() {
-    let host = Sandbox::new(r"printf 'top=1\n[a]\n; note\n#x=0\ny=1\n  more\nr=1\nr=2\n\n\n[b]\nz=1\n' >f");
+    let host = Sandbox::new(
+        r"printf 'top=1\n[a]\n; note\n#x=0\ny=1\n  more\nr=1\nr=2\n\n\n[b]\nz=1\n' >f",
+    );
     let edit = |state, sections| host.converges(state, json!({"name": "/f", "sections": sections}));
     host.holds("ini.options_present", json!({"name": "/f", "sections": {"top": 1}}));
     assert_eq!(
@@ -91,7 +102,10 @@ fn a_line_needs_one_clear_place() {
     host.refuses("file.line", line("a1", "a2"), "At most one line may stand between");
     host.converges("file.line", line("b", ""));
     host.holds("file.line", line("a1", "a2"));
-    host.converges("file.line", json!({"name": "/f", "mode": "delete", "content": "c", "backup": true}));
+    host.converges(
+        "file.line",
+        json!({"name": "/f", "mode": "delete", "content": "c", "backup": true}),
+    );
     assert_eq!(host.sh("cat f; ls f.*"), "a1\r\n  b\r\n  x\r\na2\r\nf.2026-06-01-12-00-00");
 }
 

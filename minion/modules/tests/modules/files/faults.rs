@@ -1,4 +1,5 @@
-//! Full disks, killed runs and hostile users: the old file stays whole, the state says why, and the next run goes on.
+//! Full disks, killed runs and hostile users: the old file stays whole, the state says why, and the
+//! next run goes on.
 
 use super::sandbox::{Sandbox, is_root, sh};
 use crate::common::{INNER, again, context, may_mount};
@@ -12,7 +13,8 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         return;
     }
     let host = Sandbox::new(
-        "mkdir d srv/r; mount -t tmpfs -o size=1m none d; echo old >d/f; seq 9999 >srv/r/f; tar -C srv -cf srv/r.tar r; cp -r srv/r other",
+        "mkdir d srv/r; mount -t tmpfs -o size=1m none d; echo old >d/f; seq 9999 >srv/r/f; \
+         tar -C srv -cf srv/r.tar r; cp -r srv/r other",
     );
     for (state, arguments) in [
         ("file.managed", json!({"name": "/d/f", "source": "salt://r/f"})),
@@ -46,12 +48,19 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
     let file = json!({"name": "/d/f", "source": "/big"});
     if let Ok(root) = std::env::var(INNER) {
         let host = HostMut::new(context(), root, Rc::new(NoTree));
-        find_state("file.managed").expect("a state").run(&host, file.as_object().expect("a mapping"), false);
+        find_state("file.managed").expect("a state").run(
+            &host,
+            file.as_object().expect("a mapping"),
+            false,
+        );
         return;
     }
     let host = Sandbox::new("mkdir d; echo old >d/f; seq 9999 >big");
     // SIGXFSZ ends the process in the middle of the file.
-    assert_eq!(again("ulimit -c 0; ulimit -f 8; exec env --default-signal", &host.real("")).status.code(), None);
+    assert_eq!(
+        again("ulimit -c 0; ulimit -f 8; exec env --default-signal", &host.real("")).status.code(),
+        None
+    );
     assert_eq!(host.sh("cat d/f; stat -c %a d/.saltern-*"), "old\n600");
     let writer = std::fs::File::open(host.sh("echo $PWD/d/.saltern-*")).expect("the part");
     writer.lock().expect("locked");
@@ -64,11 +73,16 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
 
 #[test]
 fn a_link_that_appears_between_look_and_act_is_not_followed() {
-    for more in [json!({"recurse": ["mode"], "mode": 777}), json!({"clean": true, "exclude_pat": "*/keep"})] {
+    for more in
+        [json!({"recurse": ["mode"], "mode": 777}), json!({"clean": true, "exclude_pat": "*/keep"})]
+    {
         let host = Sandbox::new("mkdir -p d/sub etc; touch d/sub/shadow d/sub/keep etc/shadow");
         let state = find_state("file.directory").expect("a state");
         let arguments = super::sandbox::with(&more, json!({"name": "/d"}));
-        let found = (state.look)(&host.host, &state.bind(arguments.as_object().expect("a mapping")).expect("bound"));
+        let found = (state.look)(
+            &host.host,
+            &state.bind(arguments.as_object().expect("a mapping")).expect("bound"),
+        );
         host.sh("rm -r d/sub; ln -s ../etc d/sub");
         found.expect("looked").act(&host.host).expect("acted");
         assert_eq!(host.sh("stat -c %a etc etc/shadow"), "755\n644");
@@ -91,7 +105,11 @@ fn a_stopped_run_ends_its_command_and_changes_no_more() {
     let stopper = host.host.stopper();
     let root = host.real("");
     std::thread::spawn(move || drop((sh(root.as_ref(), "cat started"), stopper)));
-    host.fails("cmd.run", json!({"name": "echo >started; sleep 600", "cwd": host.real("")}), "The run was stopped");
+    host.fails(
+        "cmd.run",
+        json!({"name": "echo >started; sleep 600", "cwd": host.real("")}),
+        "The run was stopped",
+    );
     host.refuses("file.managed", json!({"name": "/f"}), "The run was stopped");
 }
 
@@ -99,11 +117,18 @@ fn a_stopped_run_ends_its_command_and_changes_no_more() {
 fn every_state_answers_missing_arguments_with_its_usage() {
     for state in all_states().filter(|state| !state.usage().contains("(name=")) {
         assert!(
-            state.bind(&Default::default()).is_err_and(|error| error.to_string().ends_with(&state.usage())),
+            state
+                .bind(&Default::default())
+                .is_err_and(|error| error.to_string().ends_with(&state.usage())),
             "{}",
             state.name
         );
-        assert_eq!(all_states().filter(|other| other.name == state.name).count(), 1, "{}", state.name);
+        assert_eq!(
+            all_states().filter(|other| other.name == state.name).count(),
+            1,
+            "{}",
+            state.name
+        );
     }
 }
 
@@ -116,11 +141,16 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
     for (plant, state, arguments) in [
         ("ln -s ../etc/f d/f", "file.recurse", recurse.clone()),
         ("ln -s ../etc d/sub", "file.recurse", recurse),
-        ("ln -s ../etc d/sub", "archive.extracted", json!({"name": "/d", "source": "/a.tar", "overwrite": true})),
+        (
+            "ln -s ../etc d/sub",
+            "archive.extracted",
+            json!({"name": "/d", "source": "/a.tar", "overwrite": true}),
+        ),
         ("ln -s ../etc/f d/f; chmod 1777 d", "file.append", json!({"name": "/d/f", "text": "x"})),
     ] {
         let host = Sandbox::new(
-            "mkdir -p d etc srv/r/sub; echo secret >etc/f; touch srv/r/f srv/r/sub/f; tar -C srv/r -cf a.tar sub/f",
+            "mkdir -p d etc srv/r/sub; echo secret >etc/f; touch srv/r/f srv/r/sub/f; \
+             tar -C srv/r -cf a.tar sub/f",
         );
         host.sh(&format!("{plant}; chown -h 1 d/*"));
         host.fails(state, arguments.clone(), "that belongs to uid 1");
@@ -139,7 +169,8 @@ fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
     let host = Sandbox::new("echo a >srv/f");
     // Version 2; then tag, rights and id for the owner, user 1, the group, the mask and others.
     let acl = hex::decode(
-        "02000000 01000700ffffffff 0200070001000000 04000500ffffffff 10000700ffffffff 20000000ffffffff"
+        "02000000 01000700ffffffff 0200070001000000 04000500ffffffff 10000700ffffffff \
+         20000000ffffffff"
             .replace(' ', ""),
     );
     if let Err(error) = rustix::fs::setxattr(

@@ -5,11 +5,15 @@ use serde_json::json;
 
 #[test]
 fn files_are_changed_and_asked_about() {
-    let host = Sandbox::new("mkdir etc; echo me:x:$(id -u):0::/d:/bin/sh >etc/passwd; echo us:x:$(id -g): >etc/group");
-    let changes = "mkdir /d mode=0750; makedirs /e/x/f; write ~me/f one 007; append /d/f args=a=b; prepend /d/f zero; \
-                   replace /d/f one two backup=False; replace /d/f two no dry_run=True; comment /d/f ^[zt] backup=False; \
-                   uncomment /d/f two backup=False; set_mode /d/f 0600; chown /d/f me us; chgrp /d/f us; symlink d/f /l; \
-                   lchown /l me us; copy /d /c recurse=True; move /c /e; rename /e/c/f /g; rmdir /e/c; truncate /g 0; \
+    let host = Sandbox::new(
+        "mkdir etc; echo me:x:$(id -u):0::/d:/bin/sh >etc/passwd; echo us:x:$(id -g): >etc/group",
+    );
+    let changes = "mkdir /d mode=0750; makedirs /e/x/f; write ~me/f one 007; append /d/f args=a=b; \
+                   prepend /d/f zero; replace /d/f one two backup=False; \
+                   replace /d/f two no dry_run=True; comment /d/f ^[zt] backup=False; \
+                   uncomment /d/f two backup=False; set_mode /d/f 0600; chown /d/f me us; \
+                   chgrp /d/f us; symlink d/f /l; lchown /l me us; copy /d /c recurse=True; \
+                   move /c /e; rename /e/c/f /g; rmdir /e/c; truncate /g 0; \
                    blockreplace /g A B x True; link /g /h; touch /e/x/old mtime=5";
     changes.split(';').for_each(|line| drop(host.call(&format!("file.{}", line.trim()))));
     let hash = host.sh("sha256sum g | cut -c-64");

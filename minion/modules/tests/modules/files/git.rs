@@ -22,7 +22,11 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
     let (host, clone) = upstream();
     host.sh("mkdir w; touch w/x");
     host.refuses(LATEST, clone.clone(), "is non-empty and is not a git repository");
-    host.refuses(LATEST, with(&clone, json!({"force_clone": true, "rev": "no"})), "No revision matching");
+    host.refuses(
+        LATEST,
+        with(&clone, json!({"force_clone": true, "rev": "no"})),
+        "No revision matching",
+    );
     host.converges(LATEST, with(&clone, json!({"force_clone": true})));
     host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
     host.holds(LATEST, with(&clone, json!({"update_head": false})));
@@ -45,9 +49,14 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
 #[test]
 fn tags_commits_shallow_clones_and_mirrors_are_kept() {
     let (host, clone) = upstream();
-    let moving =
-        [json!({"target": "/s", "rev": "main", "depth": 1, "remote": "o"}), json!({"target": "/m", "mirror": true})];
-    let fixed = [json!({"rev": "v1"}), json!({"target": "/c", "rev": host.sh("git -C up rev-parse --short old")})];
+    let moving = [
+        json!({"target": "/s", "rev": "main", "depth": 1, "remote": "o"}),
+        json!({"target": "/m", "mirror": true}),
+    ];
+    let fixed = [
+        json!({"rev": "v1"}),
+        json!({"target": "/c", "rev": host.sh("git -C up rev-parse --short old")}),
+    ];
     for more in moving.iter().chain(&fixed) {
         host.converges(LATEST, with(&clone, more.clone()));
     }
@@ -55,7 +64,10 @@ fn tags_commits_shallow_clones_and_mirrors_are_kept() {
     for more in moving {
         host.converges(LATEST, with(&clone, more));
     }
-    assert_eq!(host.sh("cat w/f c/f s/f; git -C m show main:f; git -C s rev-list --count --all"), "1\n1\n3\n3\n2");
+    assert_eq!(
+        host.sh("cat w/f c/f s/f; git -C m show main:f; git -C s rev-list --count --all"),
+        "1\n1\n3\n3\n2"
+    );
     host.refuses(LATEST, with(&clone, json!({"bare": true, "rev": "v1"})), "rev is not compatible");
     host.refuses(LATEST, with(&clone, json!({"https_user": "me"})), "https_user needs a URL");
 }
@@ -86,14 +98,18 @@ fn a_clone_is_configured_and_worked_in_by_hand() {
     assert_eq!(host.call("git.config_get a.b /w all=True"), json!(["-1"]));
     host.sh("echo x | tee w/f w/g");
     assert_eq!(host.call("git.status /w"), json!({"modified": ["f"], "untracked": ["g"]}));
-    let lines = "clone / @/up c; config_set user.name a cwd=/w; config_set user.email b cwd=/w; reset /w --hard; add /w g; \
-                 commit /w more; merge /w main; push /w origin old; fetch /c; checkout /c old; pull /c --ff-only; branch /c b; \
-                 init /i True; config_unset a.b cwd=/w";
+    let lines = "clone / @/up c; config_set user.name a cwd=/w; config_set user.email b cwd=/w; \
+                 reset /w --hard; add /w g; commit /w more; merge /w main; push /w origin old; \
+                 fetch /c; checkout /c old; pull /c --ff-only; branch /c b; init /i True; \
+                 config_unset a.b cwd=/w";
     lines.split(';').for_each(|line| drop(host.call(&format!("git.{}", line.trim()))));
     assert_eq!(host.sh("cat c/f c/g; test -d i/refs"), "2\nx");
     assert_eq!(host.call("git.revision /c"), host.call("git.ls_remote /c")["refs/heads/old"]);
     assert_eq!(host.call("git.list_branches /c"), json!(["b", "main", "old"]));
-    assert_eq!([host.call("git.current_branch /c"), host.call("git.describe /c main^")], ["old", "v1"]);
+    assert_eq!(
+        [host.call("git.current_branch /c"), host.call("git.describe /c main^")],
+        ["old", "v1"]
+    );
     host.sh("git -C c remote add x https://me:pw@example.org/x");
     assert_eq!(host.call("git.remotes /c")["x"]["push"], "https://<redacted>@example.org/x");
 }
@@ -103,10 +119,14 @@ fn submodules_are_checked_out() {
     let (host, clone) = upstream();
     let (url, _) = host.serve();
     host.sh(&format!(
-        "git clone --bare up srv/s; git -C srv/s update-server-info; cd up; git submodule add {url}/s; {COMMIT}"
+        "git clone --bare up srv/s; git -C srv/s update-server-info; cd up; \
+         git submodule add {url}/s; {COMMIT}"
     ));
     host.converges(LATEST, clone.clone());
-    assert_eq!(host.converges(LATEST, with(&clone, json!({"submodules": true}))), json!({"submodules": true}));
+    assert_eq!(
+        host.converges(LATEST, with(&clone, json!({"submodules": true}))),
+        json!({"submodules": true})
+    );
     assert_eq!(host.sh("cat w/s/f"), "2");
 }
 
@@ -119,7 +139,10 @@ fn work_that_is_on_no_branch_or_in_no_index_is_kept() {
             format!("git clone up w; cd w; echo mine >f; {COMMIT}; rm .git/index"),
             "has no index, as after a killed clone",
         ),
-        (format!("git clone up w; cd w; git checkout --detach; echo mine >f; {COMMIT}"), "would discard commits"),
+        (
+            format!("git clone up w; cd w; git checkout --detach; echo mine >f; {COMMIT}"),
+            "would discard commits",
+        ),
     ] {
         host.sh(&work);
         host.fails(LATEST, with(&clone, json!({"branch": "main"})), says);
@@ -132,5 +155,9 @@ fn an_argument_that_salt_has_dropped_fails_its_state_and_not_the_run() {
     let arguments = json!({"name": "/origin", "target": "/clone", "force": true});
     let state = saltern_modules::find_state("git.latest").expect("a state");
     assert!(state.bind(arguments.as_object().expect("a mapping")).is_ok());
-    Sandbox::new("").refuses("git.latest", arguments, "Salt has dropped the parameter force: choose");
+    Sandbox::new("").refuses(
+        "git.latest",
+        arguments,
+        "Salt has dropped the parameter force: choose",
+    );
 }

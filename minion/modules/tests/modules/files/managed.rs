@@ -10,25 +10,42 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
     let host = Sandbox::new("");
     let file = json!({"name": "/a/f"});
     host.refuses(MANAGED, file.clone(), "Parent directory not present");
-    host.converges(MANAGED, with(&file, json!({"contents": ["one", true], "mode": 640, "makedirs": true})));
-    let changes = host.converges(MANAGED, with(&file, json!({"contents": "one\ntwo", "backup": "minion"})));
+    host.converges(
+        MANAGED,
+        with(&file, json!({"contents": ["one", true], "mode": 640, "makedirs": true})),
+    );
+    let changes =
+        host.converges(MANAGED, with(&file, json!({"contents": "one\ntwo", "backup": "minion"})));
     assert_eq!(changes, json!({"diff": "--- \n+++ \n@@ -1,2 +1,2 @@\n one\n-True\n+two\n"}));
     assert_eq!(
         host.sh("stat -c %a a a/f var/cache/*/file_backup; cat var/cache/*/*/a/f_*"),
         "750\n640\n700\none\nTrue"
     );
-    let changes =
-        host.converges(MANAGED, with(&file, json!({"contents_pillar": ["key", "port"], "show_changes": false})));
-    assert_eq!((changes, host.sh("cat a/f")), (json!({"diff": "<show_changes=False>"}), "secret\n80".into()));
-    let reordered =
-        |text| with(&file, json!({"contents": text, "ignore_ordering": true, "ignore_comment_characters": "#"}));
+    let changes = host.converges(
+        MANAGED,
+        with(&file, json!({"contents_pillar": ["key", "port"], "show_changes": false})),
+    );
+    assert_eq!(
+        (changes, host.sh("cat a/f")),
+        (json!({"diff": "<show_changes=False>"}), "secret\n80".into())
+    );
+    let reordered = |text| {
+        with(
+            &file,
+            json!({"contents": text, "ignore_ordering": true, "ignore_comment_characters": "#"}),
+        )
+    };
     assert!(host.run(MANAGED, &reordered("80# port\nsecret"), false).skip_req);
     assert!(!host.run(MANAGED, &reordered("81\nsecret"), false).skip_req);
-    for (encoding, bytes) in [("latin-1", " e9 3f 0a"), ("cp1252", " e9 80 0a"), ("utf-16", " ff fe e9 00 ac 20 0a 00")]
+    for (encoding, bytes) in
+        [("latin-1", " e9 3f 0a"), ("cp1252", " e9 80 0a"), ("utf-16", " ff fe e9 00 ac 20 0a 00")]
     {
         host.converges(
             MANAGED,
-            with(&file, json!({"contents": "é€", "encoding": encoding, "encoding_errors": "replace"})),
+            with(
+                &file,
+                json!({"contents": "é€", "encoding": encoding, "encoding_errors": "replace"}),
+            ),
         );
         assert_eq!(host.sh("od -An -tx1 a/f"), bytes);
     }
@@ -37,7 +54,10 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
 #[test]
 fn large_files_are_compared_to_their_end() {
     let host = Sandbox::new("seq 400000 >f; cp f srv/f; echo >>srv/f");
-    assert_eq!(host.converges(MANAGED, json!({"name": "/f", "source": "salt://f"}))["diff"], "Replace large file");
+    assert_eq!(
+        host.converges(MANAGED, json!({"name": "/f", "source": "salt://f"}))["diff"],
+        "Replace large file"
+    );
     host.sh("cmp f srv/f");
 }
 
@@ -77,10 +97,17 @@ fn a_template_gets_the_states_values_and_what_was_accumulated() {
     let collected = json!({"name": "n", "filename": "/f", "text": ["x", "y", "x"]});
     host.refuses("file.accumulated", collected.clone(), "Orphaned accumulator");
     host.holds("file.accumulated", with(&collected, json!({"__dependents__": ["id"]})));
-    let file = json!({"name": "/f", "source": "salt://t", "template": "jinja", "mode": 644, "own": 0});
-    host.converges(MANAGED, with(&file, json!({"defaults": {"a": 1, "b": 1}, "context": {"b": 2}})));
+    let file =
+        json!({"name": "/f", "source": "salt://t", "template": "jinja", "mode": 644, "own": 0});
+    host.converges(
+        MANAGED,
+        with(&file, json!({"defaults": {"a": 1, "b": 1}, "context": {"b": 2}})),
+    );
     assert_eq!(host.sh("cat f; : >f"), r#"["/f","0644",0,1,2,{"n":["x","y"]}]"#);
-    host.converges("file.blockreplace", json!({"name": "/f", "append_if_not_found": true, "__id__": "id"}));
+    host.converges(
+        "file.blockreplace",
+        json!({"name": "/f", "append_if_not_found": true, "__id__": "id"}),
+    );
     assert_eq!(host.sh("grep -v zone f"), "x\ny");
 }
 
@@ -99,16 +126,31 @@ fn a_download_needs_its_hash_and_happens_once() {
     let host = Sandbox::new("cd srv; echo a >a; echo b >b; sha512sum a b >SUMS");
     let (url, requests) = host.serve();
     let file = json!({"name": "/f", "source": format!("{url}/a").replace("//", "//me:pw@")});
-    host.refuses(MANAGED, file.clone(), "Unable to verify upstream hash of source file http://<redacted>@127");
+    host.refuses(
+        MANAGED,
+        file.clone(),
+        "Unable to verify upstream hash of source file http://<redacted>@127",
+    );
     host.refuses(MANAGED, with(&file, json!({"source_hash": "md5=12"})), "gives no hash: write");
-    host.refuses(MANAGED, with(&file, json!({"source_hash": "0".repeat(40)})), "does not match actual checksum");
+    host.refuses(
+        MANAGED,
+        with(&file, json!({"source_hash": "0".repeat(40)})),
+        "does not match actual checksum",
+    );
     assert!(requests.try_iter().last().expect("a request").contains("Basic bWU6cHc="));
-    host.converges(MANAGED, with(&file, json!({"source_hash": host.sh("md5sum srv/a | cut -c-32")})));
+    host.converges(
+        MANAGED,
+        with(&file, json!({"source_hash": host.sh("md5sum srv/a | cut -c-32")})),
+    );
     assert_eq!(requests.try_iter().count(), 1);
     let [gone, b, sums] = ["gone", "b", "SUMS"].map(|name| format!("{url}/{name}"));
     host.converges(MANAGED, json!({"name": "/f", "source": [gone, {b: sums}]}));
     assert_eq!(host.sh("cat f"), "b");
-    host.refuses(MANAGED, json!({"name": "/f", "source": gone, "skip_verify": true}), "failed with exit code 22");
+    host.refuses(
+        MANAGED,
+        json!({"name": "/f", "source": gone, "skip_verify": true}),
+        "failed with exit code 22",
+    );
 }
 
 #[test]
@@ -121,8 +163,11 @@ fn a_signature_has_to_be_good_and_by_the_right_key() {
         keys.real("")
     ));
     let file = json!({"name": "/f", "source": "salt://a", "signature": "salt://a.sig", "gnupghome": keys.real("")});
-    for wrong in [json!({"source": "salt://b"}), json!({"signed_by_all": [key, "00"]}), json!({"signed_by_any": "00"})]
-    {
+    for wrong in [
+        json!({"source": "salt://b"}),
+        json!({"signed_by_all": [key, "00"]}),
+        json!({"signed_by_any": "00"}),
+    ] {
         host.refuses(MANAGED, with(&file, wrong), "is no good signature by the keys");
     }
     host.converges(MANAGED, with(&file, json!({"signed_by_any": ["00", key]})));
@@ -137,12 +182,18 @@ fn flags_and_extended_attributes_outlast_new_content() {
         assert_eq!(host.sh("lsattr g | tr -cd Ad"), "A");
     }
     let set = |name, value: &str| {
-        rustix::fs::setxattr(host.real("/f"), name, value.as_bytes(), rustix::fs::XattrFlags::empty())
+        rustix::fs::setxattr(
+            host.real("/f"),
+            name,
+            value.as_bytes(),
+            rustix::fs::XattrFlags::empty(),
+        )
     };
     if let Err(error) = set("security.selinux", "u:r:old_t:s0:c1") {
         return eprintln!("skipped: this machine refuses a made-up label: {error}");
     }
-    let changes = host.converges(MANAGED, json!({"name": "/f", "contents": "x", "selinux": {"setype": "new_t"}}));
+    let changes = host
+        .converges(MANAGED, json!({"name": "/f", "contents": "x", "selinux": {"setype": "new_t"}}));
     assert_eq!(changes["selinux"]["new"], "u:r:new_t:s0:c1");
 }
 

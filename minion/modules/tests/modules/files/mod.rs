@@ -2,9 +2,9 @@
 
 mod archive;
 mod cmd;
+mod dirs;
 mod edits;
 mod faults;
-mod dirs;
 mod functions;
 mod git;
 mod managed;

@@ -1,4 +1,5 @@
-//! Random directories with a random state for each, and the laws that hold for all of them. `long::files` gives the same to stock Salt.
+//! Random directories with a random state for each, and the laws that hold for all of them.
+//! `long::files` gives the same to stock Salt.
 
 use super::sandbox::{Directory, is_root, snapshot};
 use crate::common::context;
@@ -30,7 +31,8 @@ const LINES: [&str; 12] = [
 /// Only root can give files away.
 static HAS_OWNERS: LazyLock<bool> = LazyLock::new(is_root);
 
-/// A state, and the directory that it works in. Its sources lie in `srv/SEED` beside that directory.
+/// A state, and the directory that it works in. Its sources lie in `srv/SEED` beside that
+/// directory.
 pub struct Case {
     pub dir: PathBuf,
     pub function: &'static str,
@@ -55,7 +57,8 @@ impl Dice {
         lines.join("\n") + self.pick(&["\n", "\n", "\n", ""])
     }
 
-    /// `f` is always a file and `d` a directory; the others are anything or nothing. A source has only what a state tree can hold.
+    /// `f` is always a file and `d` a directory; the others are anything or nothing. A source has
+    /// only what a state tree can hold.
     fn fill(&mut self, dir: &Path, depth: usize, is_source: bool) {
         fs::create_dir_all(dir).expect("a directory");
         let odd: &[u8] = if is_source { "é x".as_bytes() } else { b"\xff\xfe x" };
@@ -67,15 +70,21 @@ impl Dice {
                 b'd' if depth > 0 => self.fill(&path, depth - 1, is_source),
                 b'd' => fs::create_dir(&path).expect("a directory"),
                 b'l' => {
-                    symlink(if is_source { "f" } else { self.pick(&["f", "d", "nothing"]) }, &path).expect("a link")
+                    symlink(if is_source { "f" } else { self.pick(&["f", "d", "nothing"]) }, &path)
+                        .expect("a link")
                 }
                 _ => continue,
             }
             if *HAS_OWNERS {
-                lchown(&path, self.pick(&[None, None, Some(1)]), self.pick(&[None, None, Some(2)])).expect("an owner");
+                lchown(&path, self.pick(&[None, None, Some(1)]), self.pick(&[None, None, Some(2)]))
+                    .expect("an owner");
             }
             if kind != b'l' {
-                let mode = self.pick(if kind == b'd' { &[0o755, 0o700, 0o2775] } else { &[0o644, 0o600, 0o755] });
+                let mode = self.pick(if kind == b'd' {
+                    &[0o755, 0o700, 0o2775]
+                } else {
+                    &[0o644, 0o600, 0o755]
+                });
                 fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("a mode");
             }
         }
@@ -97,7 +106,8 @@ impl Case {
         for (key, values) in choices.as_object().expect("a mapping") {
             let is_possible = *HAS_OWNERS || !matches!(key.as_str(), "user?" | "group?" | "group");
             if is_possible && (!key.ends_with('?') || dice.below(5) < 2) {
-                arguments[key.trim_end_matches('?')] = dice.pick(values.as_array().expect("a list"));
+                arguments[key.trim_end_matches('?')] =
+                    dice.pick(values.as_array().expect("a list"));
             }
         }
         Self { dir, function, arguments }
@@ -105,13 +115,19 @@ impl Case {
 
     pub fn run(&self, test: bool) -> StateResult {
         let host = HostMut::new(context(), "/", Rc::new(Directory(self.dir.with_file_name("srv"))));
-        find_state(self.function).expect("a state").run(&host, self.arguments.as_object().expect("a mapping"), test)
+        find_state(self.function).expect("a state").run(
+            &host,
+            self.arguments.as_object().expect("a mapping"),
+            test,
+        )
     }
 }
 
-/// Functions with the values to choose from for each argument. One that ends in `?` may be left out.
+/// Functions with the values to choose from for each argument. One that ends in `?` may be left
+/// out.
 fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
-    let paths = |names: &str| json!(names.split(' ').map(|name| dir.join(name)).collect::<Vec<_>>());
+    let paths =
+        |names: &str| json!(names.split(' ').map(|name| dir.join(name)).collect::<Vec<_>>());
     let any = paths("f d a b d/a a/b new new/x/y");
     let files = paths("f d/f d/d/f a");
     let dirs = paths("d d d/d a new new/x");
@@ -163,14 +179,18 @@ fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
                 "children_only?": yes,
             }),
         ),
-        ("file.directory", json!({"name": dirs, "clean": yes, "exclude_pat?": ["f", "d*", "E@^(a|d)"]})),
+        (
+            "file.directory",
+            json!({"name": dirs, "clean": yes, "exclude_pat?": ["f", "d*", "E@^(a|d)"]}),
+        ),
         (
             "file.recurse",
             json!({
                 "name": dirs, "source": [tree], "clean?": yes, "user?": user, "dir_mode?": dir_modes, "maxdepth?": [0, 1],
                 "file_mode?": ["keep", 640], "include_empty?": yes, "keep_symlinks?": yes, "force_symlinks": yes,
                 "include_pat?": ["*f", "E@^[df]"], "exclude_pat?": ["a*"], "replace?": [true, false],
-                // Salt makes the directories in a random order, on which an inherited group would depend.
+                // Salt makes the directories in a random order, on which an inherited group would
+                // depend.
                 "group": group,
             }),
         ),
@@ -257,17 +277,25 @@ fn on_random_directories_a_look_foretells_each_change_and_a_second_run_makes_non
         let report = case.run(false);
         let after = snapshot(&case.dir);
         if after != before {
-            assert!(foretold.result.is_none() && report.changes != json!({}), "{about}: {foretold:?} {report:?}");
+            assert!(
+                foretold.result.is_none() && report.changes != json!({}),
+                "{about}: {foretold:?} {report:?}"
+            );
             changed += 1;
         }
-        // A replacement may match its own pattern, and a forced copy is made each time. Through a link two sources share a file.
+        // A replacement may match its own pattern, and a forced copy is made each time. Through a
+        // link two sources share a file.
         let repeats = matches!(case.function, "file.replace" | "file.copy")
             // Each run takes the first line that matches.
             || case.function == "file.line" && case.arguments["before"].is_null()
             || case.function == "file.recurse" && before.iter().any(|line| line.contains(" 120777 "));
         if report.result == Some(true) && !repeats {
             assert_eq!(foretold.result.is_none(), after != before, "{about}: {foretold:?}");
-            assert_eq!((case.run(false).changes, snapshot(&case.dir)), (json!({}), after), "{about}");
+            assert_eq!(
+                (case.run(false).changes, snapshot(&case.dir)),
+                (json!({}), after),
+                "{about}"
+            );
         }
     }
     assert!(changed > 120, "only {changed} cases changed anything");

@@ -1,7 +1,11 @@
-//! A host in a temporary directory, with its state tree in `srv/`, and the steps that every state has to pass.
+//! A host in a temporary directory, with its state tree in `srv/`, and the steps that every state
+//! has to pass.
 
 use crate::common::context;
-use saltern_modules::{FunctionError, HostMut, Invocation, NoTree, Outcomes, StateResult, Template, Tree, TreeEntry, find_state};
+use saltern_modules::{
+    FunctionError, HostMut, Invocation, NoTree, Outcomes, StateResult, Template, Tree, TreeEntry,
+    find_state,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -17,7 +21,8 @@ pub struct Sandbox {
     dir: TempDir,
 }
 
-/// Files of a directory. Templates and serializers are the engine's: here a "template" is a list of variables, and gives their values.
+/// Files of a directory. Templates and serializers are the engine's: here a "template" is a list of
+/// variables, and gives their values.
 pub struct Directory(pub PathBuf);
 
 impl Tree for Directory {
@@ -32,16 +37,23 @@ impl Tree for Directory {
             is_dir: dir.join(path).is_dir(),
             link: dir.join(path).read_link().ok().map(|target| target.display().to_string()),
         };
-        Ok(dir.is_dir().then(|| sh(&dir, r"find -L . -mindepth 1 -printf '%P\n'").lines().map(entry).collect()))
+        Ok(dir.is_dir().then(|| {
+            sh(&dir, r"find -L . -mindepth 1 -printf '%P\n'").lines().map(entry).collect()
+        }))
     }
 
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
-        Ok(Value::from_iter(template.text.split_whitespace().map(|name| json!(template.context.get(name)))).to_string())
+        Ok(Value::from_iter(
+            template.text.split_whitespace().map(|name| json!(template.context.get(name))),
+        )
+        .to_string())
     }
 
     fn call(&self, call: &Invocation) -> Option<Outcomes> {
         let value = match call.function.as_str() {
-            "pillar.get" => json!({"key": "secret", "port": 80})[call.arguments[0].as_str()?].take(),
+            "pillar.get" => {
+                json!({"key": "secret", "port": 80})[call.arguments[0].as_str()?].take()
+            }
             "slsutil.serialize" => call.arguments[1].to_string().into(),
             "slsutil.deserialize" => call.arguments[1].as_str()?.parse().ok()?,
             _ => return None,
@@ -55,7 +67,10 @@ impl Sandbox {
     pub fn new(script: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         sh(dir.path(), &format!("chmod 755 .; mkdir srv; {script}"));
-        Self { host: HostMut::new(context(), dir.path(), Rc::new(Directory(dir.path().join("srv")))), dir }
+        Self {
+            host: HostMut::new(context(), dir.path(), Rc::new(Directory(dir.path().join("srv")))),
+            dir,
+        }
     }
 
     /// Where a path of the sandbox is for programs.
@@ -69,15 +84,23 @@ impl Sandbox {
     }
 
     pub fn run(&self, state: &str, arguments: &Value, test: bool) -> StateResult {
-        find_state(state).expect("a state").run(&self.host, arguments.as_object().expect("a mapping"), test)
+        find_state(state).expect("a state").run(
+            &self.host,
+            arguments.as_object().expect("a mapping"),
+            test,
+        )
     }
 
-    /// The look foretells a change and makes none, the act makes it, and then neither finds more to do. Returns the changes.
+    /// The look foretells a change and makes none, the act makes it, and then neither finds more to
+    /// do. Returns the changes.
     #[track_caller]
     pub fn converges(&self, state: &str, arguments: Value) -> Value {
         let before = snapshot(self.dir.path());
         let foretold = self.run(state, &arguments, true);
-        assert!(foretold.result.is_none() && foretold.changes != json!({}) && !foretold.may_run, "{foretold:?}");
+        assert!(
+            foretold.result.is_none() && foretold.changes != json!({}) && !foretold.may_run,
+            "{foretold:?}"
+        );
         assert_eq!(snapshot(self.dir.path()), before, "the look changed something");
         let report = self.run(state, &arguments, false);
         assert!(report.result == Some(true) && report.changes != json!({}), "{report:?}");
@@ -123,7 +146,10 @@ impl Sandbox {
 
     fn try_call(&self, line: &str) -> Outcomes {
         let words = shlex::split(&line.replace('@', &self.real(""))).expect("words");
-        saltern_modules::call(&self.host, &Invocation::from_words(&words[0], &words[1..]).expect("arguments"))
+        saltern_modules::call(
+            &self.host,
+            &Invocation::from_words(&words[0], &words[1..]).expect("arguments"),
+        )
     }
 
     /// Serves `srv/` by HTTP. Returns the URL, and the head of each request.
@@ -134,9 +160,15 @@ impl Sandbox {
         let (note, requests) = mpsc::channel();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
-                let head: String =
-                    BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-                let body = std::fs::read(format!("{root}{}", head.split([' ', '?']).nth(1).unwrap_or_default()));
+                let head: String = BufReader::new(&stream)
+                    .lines()
+                    .map_while(Result::ok)
+                    .take_while(|line| !line.is_empty())
+                    .collect();
+                let body = std::fs::read(format!(
+                    "{root}{}",
+                    head.split([' ', '?']).nth(1).unwrap_or_default()
+                ));
                 let _ = note.send(head);
                 let status = format!("HTTP/1.0 {} -\r\n\r\n", if body.is_ok() { 200 } else { 404 });
                 let _ = stream.write_all(&[status.into_bytes(), body.unwrap_or_default()].concat());
@@ -164,12 +196,22 @@ pub fn sh(dir: &Path, script: &str) -> String {
 pub fn snapshot(dir: &Path) -> BTreeSet<String> {
     let host = HostMut::new(context(), "/", Rc::new(NoTree));
     let line = |(path, found): (PathBuf, std::fs::Metadata)| {
-        let bytes = if found.is_file() { std::fs::read(&path).expect("a file") } else { Vec::new() };
-        let content =
-            if bytes.len() > 300 { blake3::hash(&bytes).to_string() } else { bytes.escape_ascii().to_string() };
+        let bytes =
+            if found.is_file() { std::fs::read(&path).expect("a file") } else { Vec::new() };
+        let content = if bytes.len() > 300 {
+            blake3::hash(&bytes).to_string()
+        } else {
+            bytes.escape_ascii().to_string()
+        };
         let name = path.strip_prefix(dir).expect("within");
         let target = path.read_link().unwrap_or_default();
-        format!("{name:?} {:o} {}:{} {content}{}", found.mode(), found.uid(), found.gid(), target.display())
+        format!(
+            "{name:?} {:o} {}:{} {content}{}",
+            found.mode(),
+            found.uid(),
+            found.gid(),
+            target.display()
+        )
     };
     host.walk(dir, usize::MAX).expect("a directory").into_iter().map(line).collect()
 }
@@ -181,7 +223,10 @@ pub fn with(base: &Value, more: Value) -> Value {
 
 /// Whether this machine lets `script` run; if not, says what is left out.
 pub fn allows(script: &str) -> bool {
-    let is_allowed = Command::new("sh").args(["-ec", script]).output().is_ok_and(|output| output.status.success());
+    let is_allowed = Command::new("sh")
+        .args(["-ec", script])
+        .output()
+        .is_ok_and(|output| output.status.success());
     if !is_allowed {
         eprintln!("skipped: this machine refuses `{script}`");
     }

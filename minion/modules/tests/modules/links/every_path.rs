@@ -1,16 +1,18 @@
 //! Plants a link at every name of every path that a function or state takes.
 //!
-//! `fixture` builds a host with the directory `/guarded`, which belongs to root. `paths.txt` has a row for each path parameter:
+//! `fixture` builds a host with the directory `/guarded`, which belongs to root. `paths.txt` has a
+//! row for each path parameter:
 //!
 //! ```text
 //!   call|state [entry] FUNCTION… {ARGUMENTS}
 //!   none FUNCTION… : PARAMETER… : REASON
 //! ```
 //!
-//! In the arguments, `$file` stands for `/ada/a/b/file`. The test replaces `a`, `b` and `file` in turn with a link to the same name in
-//! `/guarded`. `@` stands for the directory of the sandbox, which programs need, and `http://server` serves the state tree.
-//! `entry` marks a row that works on the last name
-//! itself and so does not follow a link there. `none` lists parameters that look like paths but that no function opens.
+//! In the arguments, `$file` stands for `/ada/a/b/file`. The test replaces `a`, `b` and `file` in
+//! turn with a link to the same name in `/guarded`. `@` stands for the directory of the sandbox,
+//! which programs need, and `http://server` serves the state tree. `entry` marks a row that works
+//! on the last name itself and so does not follow a link there. `none` lists parameters that look
+//! like paths but that no function opens.
 
 use super::REFUSED;
 use crate::files::sandbox::{Sandbox, is_root, snapshot};
@@ -32,16 +34,18 @@ const ADA: u32 = 1;
 const MARKER: &str = "classified";
 
 /// A parameter counts as a path if one of the words in its name is among these.
-const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf dest device dir directory dockerfile dst editable file filename \
-                          gnupghome gzipfile home identity keyring link links load log missing on path paths python repo \
-                          requirements root sig signature signedby source sourcefile sources src tarfile target url";
+const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf dest device dir \
+                          directory dockerfile dst editable file filename gnupghome gzipfile home \
+                          identity keyring link links load log missing on path paths python repo \
+                          requirements root sig signature signedby source sourcefile sources src \
+                          tarfile target url";
 
 /// The modules in which `name` is never a path. In every other module it counts as one.
 const NAMED_BY_OTHER_THINGS: &str = "alias alternatives cmd cron debconf docker_container docker_image docker_network gem git \
-                                     group host iptables kmod locale mine module mysql_database mysql_grants mysql_user pip pkg \
-                                     pkgrepo postgres_database postgres_extension postgres_group postgres_privileges \
-                                     postgres_schema postgres_tablespace postgres_user service ssh_auth ssh_known_hosts state supervisord sysctl \
-                                     test timezone user webutil";
+     group host iptables kmod locale mine module mysql_database mysql_grants mysql_user pip pkg \
+     pkgrepo postgres_database postgres_extension postgres_group postgres_privileges \
+     postgres_schema postgres_tablespace postgres_user service ssh_auth ssh_known_hosts state \
+     supervisord sysctl test timezone user webutil";
 
 /// One call with one path that passes through the planted link.
 struct Row {
@@ -87,7 +91,8 @@ impl Row {
     fn parameter(&self) -> String {
         let arguments: Value = self.arguments.parse().expect(&self.arguments);
         let mut arguments = arguments.as_object().expect("a mapping").iter();
-        let (name, _) = arguments.find(|(_, value)| value.to_string().contains('$')).expect("a placeholder");
+        let (name, _) =
+            arguments.find(|(_, value)| value.to_string().contains('$')).expect("a placeholder");
         name.trim_start_matches('*').to_owned()
     }
 
@@ -120,7 +125,9 @@ fn read_table() -> (Vec<Row>, Vec<Exemption>) {
 
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(rest) = line.strip_prefix("none ") {
-            let [functions, parameters, _reason] = rest.split(" : ").collect::<Vec<_>>()[..] else { panic!("{line}") };
+            let [functions, parameters, _reason] = rest.split(" : ").collect::<Vec<_>>()[..] else {
+                panic!("{line}")
+            };
             exemptions.push(Exemption {
                 functions: functions.split(' ').map(Glob::new).collect(),
                 parameters: parameters.split(' ').map(Into::into).collect(),
@@ -149,10 +156,12 @@ fn plant(host: &Sandbox, names: &[&str], planting: Planting) {
     fs::remove_dir_all(&top).expect("removed");
     fs::create_dir_all(directory).expect("created");
 
-    symlink(format!("{}guarded/{}", "../".repeat(names.len()), names.join("/")), &link).expect("a link");
+    symlink(format!("{}guarded/{}", "../".repeat(names.len()), names.join("/")), &link)
+        .expect("a link");
     lchown(&link, Some(planting.link_owner), None).expect("an owner");
     lchown(directory, Some(planting.directory_owner), None).expect("an owner");
-    fs::set_permissions(directory, fs::Permissions::from_mode(planting.directory_mode)).expect("a mode");
+    fs::set_permissions(directory, fs::Permissions::from_mode(planting.directory_mode))
+        .expect("a mode");
 }
 
 /// Returns the first thing that goes wrong when a user plants a link in the row's path.
@@ -176,13 +185,20 @@ fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
             } else {
                 continue;
             };
-            return Err(format!("{fault} (link at {}, {planting:?}): {returned}", names[depth - 1]));
+            return Err(format!(
+                "{fault} (link at {}, {planting:?}): {returned}",
+                names[depth - 1]
+            ));
         }
     }
 
     plant(host, &names[..2], TRUSTED);
     let returned = row.run(host, server);
-    if returned.contains(REFUSED) { Err(format!("refused root's link: {returned}")) } else { Ok(()) }
+    if returned.contains(REFUSED) {
+        Err(format!("refused root's link: {returned}"))
+    } else {
+        Ok(())
+    }
 }
 
 fn attack_all(is_state: bool) {
@@ -224,19 +240,23 @@ fn is_path(function: &str, parameter: &str) -> bool {
 #[test]
 fn every_path_parameter_has_a_row() {
     let (rows, exemptions) = read_table();
-    let covered: BTreeSet<_> = rows.iter().map(|row| (row.is_state, row.function.as_str(), row.parameter())).collect();
+    let covered: BTreeSet<_> =
+        rows.iter().map(|row| (row.is_state, row.function.as_str(), row.parameter())).collect();
     let functions = catalog::all().map(|entry| (false, entry.name, entry.parameters));
     let states = all_states().map(|state| (true, state.name, state.parameters));
 
     let mut missing = Vec::new();
     for (is_state, function, parameters) in functions.chain(states) {
-        for name in parameters.iter().map(|parameter| parameter.name).filter(|name| is_path(function, name)) {
+        for name in
+            parameters.iter().map(|parameter| parameter.name).filter(|name| is_path(function, name))
+        {
             let is_exempt = exemptions.iter().any(|exemption| {
                 exemption.parameters.iter().any(|exempt| exempt == name)
                     && exemption.functions.iter().any(|glob| glob.matches(function))
             });
             if !is_exempt && !covered.contains(&(is_state, function, name.to_owned())) {
-                missing.push(format!("{} {function} {name}", if is_state { "state" } else { "call" }));
+                missing
+                    .push(format!("{} {function} {name}", if is_state { "state" } else { "call" }));
             }
         }
     }

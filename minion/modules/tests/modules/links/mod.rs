@@ -1,4 +1,5 @@
-//! Links that a user plants in the paths of functions and states. These tests need root, because they give files to other users.
+//! Links that a user plants in the paths of functions and states. These tests need root, because
+//! they give files to other users.
 
 mod every_path;
 mod rule;

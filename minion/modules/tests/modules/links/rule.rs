@@ -11,7 +11,8 @@ use std::process::Command;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Returns a host with `/victim/shadow`, which is root's, and `/ada`, which belongs to uid 1 with all that `script` puts there.
+/// Returns a host with `/victim/shadow`, which is root's, and `/ada`, which belongs to uid 1 with
+/// all that `script` puts there.
 fn host_with_ada(script: &str) -> Option<Sandbox> {
     let script = format!(
         "mkdir ada victim etc; echo ada:x:1:1::/ada:/bin/sh > etc/passwd; echo classified > victim/shadow
@@ -50,7 +51,10 @@ fn a_link_in_the_path_of_a_state_gives_its_owner_nothing_of_roots() {
 
     for (state, arguments) in [
         ("file.managed", json!({"name": "/ada/.bashrc", "user": "ada", "replace": false})),
-        ("file.managed", json!({"name": "/ada/.ssh/shadow", "user": "ada", "contents": "x", "follow_symlinks": false})),
+        (
+            "file.managed",
+            json!({"name": "/ada/.ssh/shadow", "user": "ada", "contents": "x", "follow_symlinks": false}),
+        ),
         ("file.directory", json!({"name": "/ada/app", "user": "ada", "recurse": ["user"]})),
         ("file.managed", json!({"name": "/tmp/app/shadow", "user": "ada", "contents": "x"})),
     ] {
@@ -64,14 +68,15 @@ fn a_refusal_names_the_link_its_owner_its_target_and_the_remedy() {
 
     host.call_fails(
         "file.read /ada/app/shadow",
-        "/ada/app/shadow: \"/ada/app\" is a symbolic link to \"../victim\" that belongs to user ada, who does not own \
-         the target. Remove the link, or use the path of its target",
+        "/ada/app/shadow: \"/ada/app\" is a symbolic link to \"../victim\" that belongs to user \
+         ada, who does not own the target. Remove the link, or use the path of its target",
     );
 }
 
 #[test]
 fn a_user_can_link_to_what_that_user_owns() {
-    let links = "mkdir -p ada/v1 data; ln -s v1 ada/current; ln -s ../../data ada/v1/data; ln -s v1/new ada/dangling; chown 1 data";
+    let links = "mkdir -p ada/v1 data; ln -s v1 ada/current; ln -s ../../data ada/v1/data; \
+                 ln -s v1/new ada/dangling; chown 1 data";
     let Some(host) = host_with_ada(links) else { return };
 
     for name in ["/ada/current/f", "/ada/current/data/f", "/ada/dangling"] {
@@ -95,7 +100,9 @@ fn no_detour_leads_from_a_users_link_to_roots_files() {
 
 #[test]
 fn roots_links_lead_anywhere() {
-    let Some(host) = host_with_ada("ln -s /ada to-ada; ln -s victim lib; ln -s /lib/shadow etc/alternative") else {
+    let Some(host) =
+        host_with_ada("ln -s /ada to-ada; ln -s victim lib; ln -s /lib/shadow etc/alternative")
+    else {
         return;
     };
 
@@ -110,12 +117,19 @@ fn roots_links_lead_anywhere() {
 #[test]
 fn the_links_of_this_machine_are_followed() {
     let host = HostMut::new(context(), "/", Rc::new(NoTree));
-    for path in ["/proc/self/status", "/proc/mounts", "/proc/self/root/etc/passwd", "/proc/self/exe", "/bin/sh"] {
+    for path in [
+        "/proc/self/status",
+        "/proc/mounts",
+        "/proc/self/root/etc/passwd",
+        "/proc/self/exe",
+        "/bin/sh",
+    ] {
         assert!(host.open(path).expect(path).is_some(), "{path}");
     }
 }
 
-/// Such a link could end in the user's mount namespace, where root's files can be mounted in a directory of that user.
+/// Such a link could end in the user's mount namespace, where root's files can be mounted in a
+/// directory of that user.
 #[test]
 fn a_users_link_may_not_lead_through_a_link_in_proc() {
     let links = r#"echo mine > ada/f; ln -s "$PWD/ada" ada/direct; ln -s "/proc/self/root$PWD/ada" ada/detour"#;
@@ -139,30 +153,41 @@ fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
         assert!(host.read("/others/shadow").expect_err("refused").to_string().contains(REFUSED));
         return;
     }
-    let links = "ln -s /victim ada/own; ln -s /victim roots; ln -s /victim others; chown -h 2 others";
+    let links =
+        "ln -s /victim ada/own; ln -s /victim roots; ln -s /victim others; chown -h 2 others";
     let Some(host) = host_with_ada(links) else { return };
 
     // The user may have no access to the directory of the test program.
     let mut inner = Command::new("/proc/self/exe");
     inner.args(["--nocapture", "--exact"]).args(std::thread::current().name());
-    let output = inner.env(INNER, host.real("")).current_dir("/").uid(1).gid(1).output().expect("started");
+    let output =
+        inner.env(INNER, host.real("")).current_dir("/").uid(1).gid(1).output().expect("started");
     assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
 }
 
 #[test]
 fn a_users_link_to_roots_file_can_be_tested_replaced_and_removed() {
-    let Some(host) = host_with_ada("ln -s /victim/shadow ada/python; ln -s /victim ada/app") else { return };
+    let Some(host) = host_with_ada("ln -s /victim/shadow ada/python; ln -s /victim ada/app") else {
+        return;
+    };
 
     assert_eq!(host.call("file.file_exists /ada/python"), true);
     host.holds("file.exists", json!({"name": "/ada/python"}));
-    host.converges("file.managed", json!({"name": "/ada/python", "contents": "x", "follow_symlinks": false}));
+    host.converges(
+        "file.managed",
+        json!({"name": "/ada/python", "contents": "x", "follow_symlinks": false}),
+    );
     host.converges("file.absent", json!({"name": "/ada"}));
     assert_eq!(host.sh("cat victim/shadow"), "classified");
 }
 
 #[test]
 fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
-    let Some(host) = host_with_ada("mkdir -p proc/sys/fs; echo 0 > proc/sys/fs/protected_hardlinks") else { return };
+    let Some(host) =
+        host_with_ada("mkdir -p proc/sys/fs; echo 0 > proc/sys/fs/protected_hardlinks")
+    else {
+        return;
+    };
     host.sh("ln victim/shadow ada/f; echo a > ada/own; ln ada/own ada/too; chown 1 ada/own");
     let recursive = json!({"name": "/ada", "user": "ada", "recurse": ["user"]});
 
@@ -179,7 +204,10 @@ fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
 
 #[test]
 fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
-    let Some(host) = host_with_ada("mkdir ada/d; echo own > ada/d/shadow; ln -s ../victim ada/l") else { return };
+    let Some(host) = host_with_ada("mkdir ada/d; echo own > ada/d/shadow; ln -s ../victim ada/l")
+    else {
+        return;
+    };
     let before = host.sh("ls -ln victim; cat victim/*");
     let calls: [(&str, Value); 7] = [
         ("file.read", json!(["/ada/d/shadow"])),
@@ -194,7 +222,8 @@ fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
     while_exchanging(&host.real("/ada/d"), &host.real("/ada/l"), 60, || {
         for (function, arguments) in &calls {
             let arguments = arguments.as_array().expect("a list").clone();
-            let call = Invocation { function: (*function).into(), arguments, ..Invocation::default() };
+            let call =
+                Invocation { function: (*function).into(), arguments, ..Invocation::default() };
             let returned = format!("{:?}", saltern_modules::call(&host.host, &call));
             assert!(!returned.contains("classified"), "{function}: {returned}");
         }
@@ -212,10 +241,14 @@ fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
     for cwd in ["/ada", "/ada/roots", "/open"].map(|cwd| host.real(cwd)) {
         let expected = format!("{cwd}\n{}", temporary.display());
         assert_eq!(host.call(&format!("cmd.script salt://s cwd={cwd}"))["stdout"], expected);
-        assert_eq!(host.run("cmd.script", &json!({"name": "salt://s", "cwd": cwd}), false).changes["stdout"], expected);
+        assert_eq!(
+            host.run("cmd.script", &json!({"name": "salt://s", "cwd": cwd}), false).changes["stdout"],
+            expected
+        );
     }
 
-    // Where only the user of the script can write, `cwd` still avoids a temporary directory with `noexec`.
+    // Where only the user of the script can write, `cwd` still avoids a temporary directory with
+    // `noexec`.
     for (cwd, user) in [(host.real("/victim"), "root"), (host.real("/ada"), "daemon")] {
         assert_eq!(
             host.call(&format!("cmd.script salt://s cwd={cwd} runas={user}"))["stdout"],
@@ -226,8 +259,7 @@ fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
 
 #[test]
 fn root_runs_no_program_that_a_user_can_replace() {
-    let script =
-        r#"mkdir ada/bin; printf '#!/bin/sh\necho []; touch "$0.ran"' > ada/bin/python; chmod +x ada/bin/python"#;
+    let script = r#"mkdir ada/bin; printf '#!/bin/sh\necho []; touch "$0.ran"' > ada/bin/python; chmod +x ada/bin/python"#;
     let Some(host) = host_with_ada(script) else { return };
     let program = host.real("/ada/bin/python");
 
@@ -236,7 +268,10 @@ fn root_runs_no_program_that_a_user_can_replace() {
         ("pip.installed", json!({"name": "a", "cwd": host.real("/ada")})),
         ("virtualenv.managed", json!({"name": host.real("/ada/venv")})),
         ("cmd.run", json!({"name": "true", "shell": program})),
-        ("file.managed", json!({"name": "/f", "contents": "x", "check_cmd": "sh", "tmp_dir": "/ada"})),
+        (
+            "file.managed",
+            json!({"name": "/f", "contents": "x", "check_cmd": "sh", "tmp_dir": "/ada"}),
+        ),
     ] {
         host.refuses(state, arguments, "user daemon can change");
     }
@@ -263,7 +298,12 @@ fn an_archive_is_neither_packed_nor_unpacked_through_a_users_link() {
                   zip -q ../a.zip sub/shadow; cd ..";
     let Some(host) = host_with_ada(script) else { return };
 
-    for call in ["tar xf @/a.tar dest=@/ada", "unzip /a.zip /ada", "zip @/b.zip @/ada", "tar chf @/b.tar @/ada"] {
+    for call in [
+        "tar xf @/a.tar dest=@/ada",
+        "unzip /a.zip /ada",
+        "zip @/b.zip @/ada",
+        "tar chf @/b.tar @/ada",
+    ] {
         host.call_fails(&format!("archive.{call}"), REFUSED);
     }
     host.call("archive.tar cf @/ada/c.tar sub cwd=/ada");

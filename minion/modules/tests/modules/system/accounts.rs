@@ -1,4 +1,5 @@
-//! What looks find in the files of users and groups. Their acts need shadow-utils: see `long::machine`.
+//! What looks find in the files of users and groups. Their acts need shadow-utils: see
+//! `long::machine`.
 
 use super::{answers, host};
 use crate::files::sandbox::{Sandbox, with};
@@ -14,14 +15,23 @@ fn staffed() -> Sandbox {
 fn a_look_names_exactly_the_attributes_that_differ() {
     let host = staffed();
     for (arguments, changes) in [
-        (json!({"uid": "7001", "gid": "ada", "roomnumber": 7, "maxdays": 90, "expire": -1}), json!({})),
+        (
+            json!({"uid": "7001", "gid": "ada", "roomnumber": 7, "maxdays": 90, "expire": -1}),
+            json!({}),
+        ),
         (json!({"groups": ["ada", "crew"], "optional_groups": ["nonesuch"]}), json!({})),
         (json!({"groups": []}), json!({"groups": []})),
         (json!({"groups": ["band"], "remove_groups": false}), json!({"groups": ["band", "crew"]})),
         (json!({"password": "hash", "password_lock": true}), json!({})),
         (json!({"password": "other", "enforce_password": false}), json!({})),
-        (json!({"password": "other", "password_lock": true}), json!({"passwd": "<redacted>", "password_lock": true})),
-        (json!({"home": "/new", "fullname": ""}), json!({"home": "/new", "homeDoesNotExist": "/new", "fullname": ""})),
+        (
+            json!({"password": "other", "password_lock": true}),
+            json!({"passwd": "<redacted>", "password_lock": true}),
+        ),
+        (
+            json!({"home": "/new", "fullname": ""}),
+            json!({"home": "/new", "homeDoesNotExist": "/new", "fullname": ""}),
+        ),
     ] {
         let report = host.run("user.present", &with(&json!({"name": "ada"}), arguments), true);
         assert!(report.result != Some(false) && report.changes == changes, "{report:?}");
@@ -37,8 +47,16 @@ fn a_look_names_exactly_the_attributes_that_differ() {
 fn what_would_harm_an_account_is_refused() {
     let host = staffed();
     host.refuses("user.present", json!({"name": "ada", "uid": 0}), "not permitted: set allow_");
-    host.refuses("user.present", json!({"name": "eve", "password": "a\nroot:b"}), "password has to be a single line");
-    host.refuses("user.present", json!({"name": "eve", "fullname": "a,b"}), "cannot hold a comma or a colon");
+    host.refuses(
+        "user.present",
+        json!({"name": "eve", "password": "a\nroot:b"}),
+        "password has to be a single line",
+    );
+    host.refuses(
+        "user.present",
+        json!({"name": "eve", "fullname": "a,b"}),
+        "cannot hold a comma or a colon",
+    );
     host.refuses(
         "user.present",
         json!({"name": "eve", "groups": ["nonesuch"]}),

@@ -10,12 +10,18 @@ use std::process::{Command, Stdio};
 fn a_process_is_found_and_signalled() {
     let host = host("Debian", "");
     let mut shell = Command::new("sh");
-    shell.args(["-c", "echo; read line", &host.real("/mark")]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    shell
+        .args(["-c", "echo; read line", &host.real("/mark")])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     let mut child = shell.spawn().expect("started");
     child.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("it runs");
     let pid = child.id();
     assert!(host.call("ps.get_pid_list").as_array().expect("a list").contains(&json!(pid)));
-    host.call_fails(&format!("ps.proc_info {pid} attrs=environ"), "a process has no attribute environ");
+    host.call_fails(
+        &format!("ps.proc_info {pid} attrs=environ"),
+        "a process has no attribute environ",
+    );
     host.call_fails(&format!("ps.kill_pid {pid} 99"), "signal has to be from 1 to 31");
     answers(
         &host,
@@ -43,9 +49,15 @@ fn figures_agree_with_the_kernel() {
         json!({"ps.total_physical_memory": memory, "ps.num_cpus": cpus, "ps.network_io_counters nonesuch": false}),
     );
     assert_eq!(host.call("ps.virtual_memory")["total"], memory);
-    assert_eq!(host.call("ps.swap_memory")["total"], number("awk '/SwapTotal/ {print $2}' /proc/meminfo") * 1024);
+    assert_eq!(
+        host.call("ps.swap_memory")["total"],
+        number("awk '/SwapTotal/ {print $2}' /proc/meminfo") * 1024
+    );
     assert_eq!(host.call("ps.boot_time"), number("awk '/btime/ {print $2}' /proc/stat"));
-    assert_eq!(host.call("ps.cpu_percent per_cpu=True").as_array().expect("a list").len() as u64, cpus);
+    assert_eq!(
+        host.call("ps.cpu_percent per_cpu=True").as_array().expect("a list").len() as u64,
+        cpus
+    );
     assert_eq!(host.call("ps.top 1 0.01").as_array().expect("a list").len(), 1);
     assert_eq!(host.call("ps.disk_usage /")["total"], number("echo $(($(stat -fc '%b * %S' .)))"));
     assert_eq!(

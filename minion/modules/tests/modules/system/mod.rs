@@ -1,13 +1,14 @@
-//! Packages, services, accounts and settings, below a root directory. What needs a whole machine is in `long::machine`.
+//! Packages, services, accounts and settings, below a root directory. What needs a whole machine is
+//! in `long::machine`.
 
 mod accounts;
 mod alternatives;
 mod facts;
 mod refusals;
 mod repositories;
+pub mod scenarios;
 mod settings;
 mod ssh_auth;
-pub mod scenarios;
 
 use crate::common::context;
 use crate::files::sandbox::{Directory, Sandbox};
@@ -40,7 +41,8 @@ pub fn context_of(os_family: &str) -> Context {
     let cpuarch = std::env::consts::ARCH;
     let osarch = cpuarch.replace("x86_64", "amd64").replace("aarch64", "arm64");
     let grains = [("os_family", os_family), ("cpuarch", cpuarch), ("osarch", &osarch)];
-    let grains = Arc::new(grains.into_iter().map(|(name, value)| (name.into(), json!(value))).collect());
+    let grains =
+        Arc::new(grains.into_iter().map(|(name, value)| (name.into(), json!(value))).collect());
     Context { grains, ..context() }
 }
 

@@ -7,7 +7,8 @@ use serde_json::json;
 #[test]
 fn a_missing_program_is_foretold_and_never_taken_for_an_empty_server() {
     let host = host("Debian", "");
-    let states = "postgres_user.absent mysql_database.absent docker_container.absent iptables.chain_absent gem.removed supervisord.dead";
+    let states = "postgres_user.absent mysql_database.absent docker_container.absent \
+                  iptables.chain_absent gem.removed supervisord.dead";
     for state in states.split(' ') {
         assert_eq!(host.run(state, &json!({"name": "a"}), true).result, None, "{state}");
         host.refuses(state, json!({"name": "a"}), "install it");
@@ -17,21 +18,56 @@ fn a_missing_program_is_foretold_and_never_taken_for_an_empty_server() {
 
 #[test]
 fn wrong_arguments_are_refused_with_the_usage() {
-    let host = host("Suse", "touch a; echo 'exit 1' > usr/bin/findmnt; touch usr/bin/iptables; chmod +x usr/bin/*");
+    let host = host(
+        "Suse",
+        "touch a; echo 'exit 1' > usr/bin/findmnt; touch usr/bin/iptables; chmod +x usr/bin/*",
+    );
     let grant = json!({"user": "a", "grant": "all", "database": "a.*"});
     let tmpfs = json!({"name": "/a", "device": "a", "fstype": "tmpfs"});
     for (state, arguments, says) in [
         ("alternatives.set", json!({"name": "--all", "path": "/a"}), "is not valid as name"),
-        ("alternatives.install", json!({"link": "a", "path": "/a", "priority": 1}), "is not an absolute path"),
-        ("debconf.set", json!({"data": {"a/b": {"value": 1}}}), "needs a value, and one of the types"),
-        ("debconf.set", json!({"data": {"a/b": {"type": "string", "value": "\\"}}}), "ends with a backslash"),
-        ("docker_container.absent", json!({"name": "../images/a"}), "is not valid as a name in Docker"),
-        ("docker_container.running", json!({"image": "a", "publish": "nowhere:80:80"}), "has to be written like"),
-        ("docker_container.running", json!({"image": "a", "env": "A=1", "environment": "A=2"}), "exclude each other"),
-        ("docker_container.running", json!({"image": "a", "priviliged": true}), "it has no parameter"),
+        (
+            "alternatives.install",
+            json!({"link": "a", "path": "/a", "priority": 1}),
+            "is not an absolute path",
+        ),
+        (
+            "debconf.set",
+            json!({"data": {"a/b": {"value": 1}}}),
+            "needs a value, and one of the types",
+        ),
+        (
+            "debconf.set",
+            json!({"data": {"a/b": {"type": "string", "value": "\\"}}}),
+            "ends with a backslash",
+        ),
+        (
+            "docker_container.absent",
+            json!({"name": "../images/a"}),
+            "is not valid as a name in Docker",
+        ),
+        (
+            "docker_container.running",
+            json!({"image": "a", "publish": "nowhere:80:80"}),
+            "has to be written like",
+        ),
+        (
+            "docker_container.running",
+            json!({"image": "a", "env": "A=1", "environment": "A=2"}),
+            "exclude each other",
+        ),
+        (
+            "docker_container.running",
+            json!({"image": "a", "priviliged": true}),
+            "it has no parameter",
+        ),
         ("docker_image.absent", json!({"name": "../containers/a"}), "is no reference to an image"),
         ("docker_network.present", json!({"ipam_pools": [{"gateway": "a"}]}), "subnet is missing"),
-        ("file.keyvalue", json!({"name": "/a", "key": "a"}), "it needs key and value, or key_values"),
+        (
+            "file.keyvalue",
+            json!({"name": "/a", "key": "a"}),
+            "it needs key and value, or key_values",
+        ),
         ("file.line", json!({"name": "/a"}), "it needs a mode: ensure"),
         ("file.line", json!({"name": "/a", "mode": "ensure"}), "the mode ensure needs content"),
         ("gem.installed", json!({"name": "-g"}), "is not valid as name"),
@@ -42,12 +78,28 @@ fn wrong_arguments_are_refused_with_the_usage() {
         ("kmod.present", json!({"name": "-r"}), "is not valid as a module"),
         ("mount.mounted", with(&tmpfs, json!({"device": ""})), "device is missing"),
         ("mount.mounted", with(&tmpfs, json!({"match_on": "size"})), "match_on takes"),
-        ("mount.mounted", with(&tmpfs, json!({"opts": "a\n/dev/b /etc"})), "has to be a single line"),
+        (
+            "mount.mounted",
+            with(&tmpfs, json!({"opts": "a\n/dev/b /etc"})),
+            "has to be a single line",
+        ),
         ("mysql_database.absent", json!({"name": "mysql"}), "holds the server's users"),
-        ("mysql_grants.present", with(&grant, json!({"database": "a"})), "database needs its tables"),
-        ("mysql_grants.present", with(&grant, json!({"grant": "all on a to b"})), "grant takes privileges only"),
+        (
+            "mysql_grants.present",
+            with(&grant, json!({"database": "a"})),
+            "database needs its tables",
+        ),
+        (
+            "mysql_grants.present",
+            with(&grant, json!({"grant": "all on a to b"})),
+            "grant takes privileges only",
+        ),
         ("mysql_user.present", json!({}), "it needs password, password_hash"),
-        ("postgres_privileges.present", json!({"object_name": "a", "object_type": ""}), "object_type is missing"),
+        (
+            "postgres_privileges.present",
+            json!({"object_name": "a", "object_type": ""}),
+            "object_type is missing",
+        ),
         (
             "postgres_privileges.present",
             json!({"object_name": "a", "object_type": "table"}),
@@ -56,7 +108,11 @@ fn wrong_arguments_are_refused_with_the_usage() {
         ("postgres_user.present", json!({"name": "a\n\\! id"}), "has to be a single line"),
         ("supervisord.running", json!({"name": "a b"}), "is not valid as name"),
         ("webutil.user_exists", json!({"htpasswd_file": "/a"}), "password is missing"),
-        ("webutil.user_exists", json!({"htpasswd_file": "/a", "password": "a", "options": "c"}), "is not among"),
+        (
+            "webutil.user_exists",
+            json!({"htpasswd_file": "/a", "password": "a", "options": "c"}),
+            "is not among",
+        ),
     ] {
         let arguments = with(&json!({"name": "a"}), arguments);
         host.refuses(state, arguments.clone(), says);

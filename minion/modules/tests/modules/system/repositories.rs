@@ -6,7 +6,10 @@ use serde_json::{Value, json};
 
 fn debian(script: &str) -> Sandbox {
     let key = format!("{REPOSITORY}/jepsen/salt/trees/host/files/key.asc");
-    host("Debian", &format!("cp '{key}' srv; mkdir -p etc/apt/sources.list.d; cd etc/apt; {script}"))
+    host(
+        "Debian",
+        &format!("cp '{key}' srv; mkdir -p etc/apt/sources.list.d; cd etc/apt; {script}"),
+    )
 }
 
 fn repo(line: &str, more: Value) -> Value {
@@ -15,14 +18,28 @@ fn repo(line: &str, more: Value) -> Value {
 
 #[test]
 fn a_line_is_changed_where_it_stands() {
-    let host = debian(r"printf '# ours\ndeb  http://a/  s main\ndeb   http://u:secret@b s main' > sources.list");
+    let host = debian(
+        r"printf '# ours\ndeb  http://a/  s main\ndeb   http://u:secret@b s main' > sources.list",
+    );
     let text = || host.sh("cat etc/apt/sources.list");
-    host.holds("pkgrepo.managed", repo("deb http://a s main", json!({"file": "/etc/apt/sources.list.d/a.list"})));
-    host.converges("pkgrepo.managed", repo("deb http://a s main", json!({"comps": "main,x", "architectures": "i386"})));
-    host.converges("pkgrepo.managed", repo("deb-src http://a s main", json!({"disabled": true, "comments": ["c"]})));
+    host.holds(
+        "pkgrepo.managed",
+        repo("deb http://a s main", json!({"file": "/etc/apt/sources.list.d/a.list"})),
+    );
+    host.converges(
+        "pkgrepo.managed",
+        repo("deb http://a s main", json!({"comps": "main,x", "architectures": "i386"})),
+    );
+    host.converges(
+        "pkgrepo.managed",
+        repo("deb-src http://a s main", json!({"disabled": true, "comments": ["c"]})),
+    );
     let rest = "deb   http://u:secret@b s main\n# deb-src http://a s main #c";
     assert_eq!(text().trim(), format!("# ours\ndeb [arch=i386] http://a s main x\n{rest}"));
-    assert_eq!(host.call("pkg.list_repos")["http://<redacted>@b"][0]["line"], "deb http://<redacted>@b s main");
+    assert_eq!(
+        host.call("pkg.list_repos")["http://<redacted>@b"][0]["line"],
+        "deb http://<redacted>@b s main"
+    );
     host.holds("pkgrepo.absent", json!({"name": "deb http://a s x"}));
     host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s x"}));
     host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s main"}));
@@ -30,7 +47,10 @@ fn a_line_is_changed_where_it_stands() {
     host.converges("pkgrepo.managed", repo("deb-src http://a s main", json!({})));
     host.converges(
         "pkgrepo.managed",
-        repo("deb-src http://a s main", json!({"file": "/etc/apt/sources.list", "clean_file": true})),
+        repo(
+            "deb-src http://a s main",
+            json!({"file": "/etc/apt/sources.list", "clean_file": true}),
+        ),
     );
     assert_eq!(text().trim(), "deb-src http://a s main");
 }
@@ -59,7 +79,8 @@ fn a_stanza_keeps_its_other_suites() {
     host.holds("pkgrepo.managed", repo("deb [signed-by=/k] http://a t main", json!({})));
     host.converges("pkgrepo.managed", repo("deb http://a t main", json!({"enabled": false})));
     let stanza = |suite| format!("Types: deb\nURIs: http://a\nSuites: {suite}\nComponents: main");
-    let expected = format!("{}\nSigned-By: /k\n\n{}\nSigned-By: /k\nEnabled: no", stanza("s"), stanza("t"));
+    let expected =
+        format!("{}\nSigned-By: /k\n\n{}\nSigned-By: /k\nEnabled: no", stanza("s"), stanza("t"));
     assert_eq!(host.sh("cat etc/apt/sources.list.d/a.sources").trim(), expected);
 }
 
@@ -69,19 +90,32 @@ fn a_repository_is_written_only_with_its_key() {
     let line = "deb [signed-by=/etc/apt/keyrings/a.gpg] http://a s main";
     for (line, more, says) in [
         (line, json!({"key_text": "<html>"}), "is no OpenPGP key"),
-        (line, json!({"key_url": "http://a/key", "allow_insecure_key": false}), "key_url is not encrypted"),
+        (
+            line,
+            json!({"key_url": "http://a/key", "allow_insecure_key": false}),
+            "key_url is not encrypted",
+        ),
         (line, json!({"repo": "a"}), "the repository is given as name"),
-        ("deb http://a s main", json!({"key_url": "salt://key.asc"}), "without apt-key a key needs a file"),
+        (
+            "deb http://a s main",
+            json!({"key_url": "salt://key.asc"}),
+            "without apt-key a key needs a file",
+        ),
         ("deb http://a s", json!({}), "needs either components or"),
         ("ppa:a/b", json!({"ppa_auth": "a:b"}), "a private PPA is named by its deb line"),
         ("example", json!({}), "is no line of sources.list"),
     ] {
         host.refuses("pkgrepo.managed", repo(line, more), says);
     }
-    host.refuses("pkgrepo.absent", json!({"name": "ppa:a/b", "keyid_ppa": true}), "the key is named by keyid");
+    host.refuses(
+        "pkgrepo.absent",
+        json!({"name": "ppa:a/b", "keyid_ppa": true}),
+        "the key is named by keyid",
+    );
     for _lost_and_restored in 0..2 {
         host.converges("pkgrepo.managed", repo(line, json!({"key_url": "salt://key.asc"})));
-        host.sh("grep -v '^[-=]' srv/key.asc | base64 -d | cmp - etc/apt/keyrings/a.gpg; rm etc/apt/keyrings/a.gpg");
+        host.sh("grep -v '^[-=]' srv/key.asc | base64 -d | cmp - etc/apt/keyrings/a.gpg; \
+                 rm etc/apt/keyrings/a.gpg");
     }
 }
 
@@ -92,9 +126,26 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
         r"mkdir etc/yum.repos.d; printf '[a]\nmirrorlist = m\npassword=p\n\n[b]\nname = b\n' > etc/yum.repos.d/all.repo",
     );
     host.holds("pkgrepo.managed", json!({"name": "a", "mirrorlist": "m"}));
-    host.converges("pkgrepo.managed", json!({"name": "a", "baseurl": "u", "gpgcheck": true, "enabled": false}));
-    host.converges("pkgrepo.managed", json!({"name": "c", "baseurl": "v\nw\n", "humanname": "C", "comments": ["why"]}));
-    let expected = "[a]\npassword=p\nbaseurl=u\ngpgcheck=1\nenabled=0\n\n[b]\nname = b\n[c]\nname=C\nbaseurl=v\n w\nenabled=1\n# why";
+    host.converges(
+        "pkgrepo.managed",
+        json!({"name": "a", "baseurl": "u", "gpgcheck": true, "enabled": false}),
+    );
+    host.converges(
+        "pkgrepo.managed",
+        json!({"name": "c", "baseurl": "v\nw\n", "humanname": "C", "comments": ["why"]}),
+    );
+    let expected = "[a]\n\
+                    password=p\n\
+                    baseurl=u\n\
+                    gpgcheck=1\n\
+                    enabled=0\n\n\
+                    [b]\n\
+                    name = b\n\
+                    [c]\n\
+                    name=C\n\
+                    baseurl=v\n w\n\
+                    enabled=1\n\
+                    # why";
     assert_eq!(host.sh("cat etc/yum.repos.d/*").trim(), expected);
     host.converges("pkgrepo.absent", json!({"name": "b"}));
     host.converges("pkgrepo.absent", json!({"name": "c"}));

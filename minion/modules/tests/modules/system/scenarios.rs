@@ -1,13 +1,15 @@
 //! One test for all package managers, one for all init systems, one of cron and one of Docker.
 //!
-//! `long::machine` tells them to the real programs, and with `SALTERN_RECORD=1` keeps their answers in `recorded/`. Here they are told
-//! to those recordings, and have to run exactly the same commands.
+//! `long::machine` tells them to the real programs, and with `SALTERN_RECORD=1` keeps their answers
+//! in `recorded/`. Here they are told to those recordings, and have to run exactly the same
+//! commands.
 
 use super::{HERE, answers, host};
 use crate::files::sandbox::Sandbox;
 use serde_json::json;
 
-const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm pacman systemctl rc-service rc-update crontab curl";
+const TOOLS: &str =
+    "apt-cache apt-get dpkg-query dnf rpm pacman systemctl rc-service rc-update crontab curl";
 
 /// Runs the test of `provider`, to a recording or to the real programs, and returns the transcript.
 pub fn tell(provider: &str, recording: Option<&str>) -> String {
@@ -25,7 +27,10 @@ pub fn tell(provider: &str, recording: Option<&str>) -> String {
         std::fs::write(dir.path().join("expected"), recording).expect("written");
     }
     let tools = format!("for tool in {TOOLS}; do ln -s '{HERE}/tool' usr/bin/$tool; done");
-    scenario(&host(os_family, &format!("{tools}; ln -s '{}' transcript; {script}", dir.path().display())));
+    scenario(&host(
+        os_family,
+        &format!("{tools}; ln -s '{}' transcript; {script}", dir.path().display()),
+    ));
     std::fs::read_to_string(dir.path().join("actual")).expect("a transcript")
 }
 
@@ -42,7 +47,11 @@ fn packages(host: &Sandbox) {
     );
     host.holds("pkg.installed", json!({"name": "alpha", "version": "0.9", "allow_updates": true}));
     host.holds("pkg.removed", json!({"name": "alpha", "version": ">=2"}));
-    host.fails("pkg.installed", json!({"name": "alpha", "version": 3}), "No repository has alpha=3");
+    host.fails(
+        "pkg.installed",
+        json!({"name": "alpha", "version": 3}),
+        "No repository has alpha=3",
+    );
     host.fails("pkg.installed", json!({"name": "bet."}), "bet.");
     answers(
         host,
@@ -55,16 +64,27 @@ fn packages(host: &Sandbox) {
             "pkg.owner /opt/alpha /nonesuch": {"/opt/alpha": "alpha", "/nonesuch": ""},
         }),
     );
-    assert!(host.call("pkg.file_list alpha")["files"].as_array().expect("a list").contains(&json!("/opt/alpha")));
+    assert!(
+        host.call("pkg.file_list alpha")["files"]
+            .as_array()
+            .expect("a list")
+            .contains(&json!("/opt/alpha"))
+    );
 
     let upgraded = json!({"alpha": {"old": "1.0-1", "new": "2.0-1"}});
     assert_eq!(host.converges("pkg.latest", json!({"name": "alpha"})), upgraded);
     assert_eq!(host.call("pkg.upgrade_available alpha"), false);
     assert_eq!(host.call("pkg.install alpha version=1.0-1")["alpha"]["new"], "1.0-1");
     assert_eq!(host.converges("pkg.uptodate", json!({"name": "all"})), upgraded);
-    assert_eq!(host.converges("pkg.removed", json!({"name": "alpha"})), json!({"alpha": went("2.0-1")}));
+    assert_eq!(
+        host.converges("pkg.removed", json!({"name": "alpha"})),
+        json!({"alpha": went("2.0-1")})
+    );
 
-    assert_eq!(host.call("pkg.install beta"), json!({"alpha": came("2.0-1"), "beta": came("1.0-1")}));
+    assert_eq!(
+        host.call("pkg.install beta"),
+        json!({"alpha": came("2.0-1"), "beta": came("1.0-1")})
+    );
     assert_eq!(host.call("pkg.list_pkgs versions_as_list=True")["beta"], json!(["1.0-1"]));
     assert_eq!(host.call("pkg.remove beta")["beta"], went("1.0-1"));
     host.call("pkg.autoremove");
@@ -97,10 +117,16 @@ fn services(host: &Sandbox) {
 
 fn cron(host: &Sandbox) {
     let jobs = || host.call("cron.list_tab root")["crons"].take();
-    host.converges("cron.present", json!({"name": "a  b", "minute": "10:12", "identifier": 1, "comment": "why\n"}));
+    host.converges(
+        "cron.present",
+        json!({"name": "a  b", "minute": "10:12", "identifier": 1, "comment": "why\n"}),
+    );
     let minute = jobs()[0]["minute"].take();
     assert!(["10", "11", "12"].map(|minute| json!(minute)).contains(&minute), "{minute}");
-    host.converges("cron.present", json!({"name": "c", "minute": "random", "identifier": 1, "commented": true}));
+    host.converges(
+        "cron.present",
+        json!({"name": "c", "minute": "random", "identifier": 1, "commented": true}),
+    );
     let job = json!({
         "minute": minute, "hour": "*", "daymonth": "*", "month": "*", "dayweek": "*", "cmd": "c", "identifier": "1",
         "comment": "why", "commented": true,
@@ -118,24 +144,36 @@ fn cron(host: &Sandbox) {
     );
     host.converges("cron.env_absent", json!({"name": "MAILTO"}));
     host.converges("cron.absent", json!({"name": "any", "identifier": 1}));
-    assert_eq!(host.call("cron.raw_cron root"), "# Lines below here are managed by Salt, do not edit\n");
+    assert_eq!(
+        host.call("cron.raw_cron root"),
+        "# Lines below here are managed by Salt, do not edit\n"
+    );
 }
 
 fn docker(host: &Sandbox) {
     let web = json!({"name": "web", "image": "base", "environment": ["FROM=state"], "port_bindings": ["8080:80"]});
     host.converges("docker_container.running", web);
-    let changes = host.run("docker_container.running", &json!({"name": "web", "image": "base"}), true).changes;
-    assert_eq!(changes["container"]["Config"]["Env"], json!({"old": ["FROM=state"], "new": ["FROM=image"]}));
+    let changes = host
+        .run("docker_container.running", &json!({"name": "web", "image": "base"}), true)
+        .changes;
+    assert_eq!(
+        changes["container"]["Config"]["Env"],
+        json!({"old": ["FROM=state"], "new": ["FROM=image"]})
+    );
     host.fails("docker_container.absent", json!({"name": "web"}), "has to be stopped first");
     host.converges("docker_container.stopped", json!({"name": "web"}));
     host.converges("docker_container.absent", json!({"name": "web"}));
 }
 
 fn replay(provider: &str) {
-    let recording = std::fs::read_to_string(format!("{HERE}/recorded/{provider}.txt")).expect("a recording");
+    let recording =
+        std::fs::read_to_string(format!("{HERE}/recorded/{provider}.txt")).expect("a recording");
     let transcript = tell(provider, Some(&recording));
     let difference = transcript.lines().zip(recording.lines()).find(|(now, then)| now != then);
-    assert!(transcript == recording, "{provider} is asked otherwise than it was recorded: {difference:?}");
+    assert!(
+        transcript == recording,
+        "{provider} is asked otherwise than it was recorded: {difference:?}"
+    );
 }
 
 #[test]
@@ -167,15 +205,31 @@ fn what_a_program_would_take_for_more_than_a_name_is_refused_with_the_usage() {
         ("pkg.installed", json!({"name": "a", "version": "1 b"}), "is not valid as a version"),
         ("pkg.installed", json!({"name": "a", "pkgs": [["b"]]}), "an item of pkgs is a name"),
         ("pkg.latest", json!({"name": "/tmp/a.deb"}), "files belong into sources"),
-        ("pkg.latest", json!({"name": "a", "sources": []}), "only a repository knows what is latest"),
+        (
+            "pkg.latest",
+            json!({"name": "a", "sources": []}),
+            "only a repository knows what is latest",
+        ),
         ("pkg.removed", json!({"name": "~i"}), "is not valid as a package"),
-        ("pkg.purged", json!({"name": "a", "pkgs": ["a"], "sources": [{"a": "/a"}]}), "exclude each other"),
+        (
+            "pkg.purged",
+            json!({"name": "a", "pkgs": ["a"], "sources": [{"a": "/a"}]}),
+            "exclude each other",
+        ),
         ("service.running", json!({"name": "/tmp/own.service"}), "is not valid as name"),
-        ("service.running", json!({"name": "a", "enabled": true}), "the parameter is called enable"),
+        (
+            "service.running",
+            json!({"name": "a", "enabled": true}),
+            "the parameter is called enable",
+        ),
         ("service.dead", json!({"name": "*"}), "is not valid as name"),
         ("cron.present", json!({"name": "a\n* * * * * b"}), "has to be a single line"),
         ("cron.present", json!({"name": "a", "dayweek": "* b;"}), "is not valid as dayweek"),
-        ("pip.installed", json!({"name": "a", "bin_env": "reboot"}), "is neither a pip, a Python nor"),
+        (
+            "pip.installed",
+            json!({"name": "a", "bin_env": "reboot"}),
+            "is neither a pip, a Python nor",
+        ),
         ("pip.installed", json!({"name": "a", "no_install": true}), "pip has dropped that option"),
         ("virtualenv.managed", json!({"name": "--help"}), "needs an absolute path"),
         ("timezone.system", json!({"name": "../../../etc/shadow"}), "is not valid as name"),
@@ -188,9 +242,21 @@ fn what_a_program_would_take_for_more_than_a_name_is_refused_with_the_usage() {
 #[test]
 fn a_host_without_a_provider_says_so() {
     let alpine = host("Alpine", "");
-    alpine.refuses("pkg.installed", json!({"name": "a"}), "There is no package provider for the os_family");
-    alpine.refuses("pkgrepo.managed", json!({"name": "a"}), "are not managed here: use file.managed");
-    alpine.refuses("service.running", json!({"name": "a"}), "Neither systemd nor OpenRC runs this host");
+    alpine.refuses(
+        "pkg.installed",
+        json!({"name": "a"}),
+        "There is no package provider for the os_family",
+    );
+    alpine.refuses(
+        "pkgrepo.managed",
+        json!({"name": "a"}),
+        "are not managed here: use file.managed",
+    );
+    alpine.refuses(
+        "service.running",
+        json!({"name": "a"}),
+        "Neither systemd nor OpenRC runs this host",
+    );
     // Not even the real one of the machine that runs this test.
     host("Debian", "").refuses("pkg.installed", json!({"name": "dpkg"}), "exit code 127");
 }
@@ -204,8 +270,14 @@ fn versions_are_ordered_as_each_package_manager_documents_it() {
     ] {
         let host = host(os_family, "");
         let versions = Vec::from_iter(ascending.split(' ').enumerate());
-        for ((at, left), (other, right)) in versions.iter().flat_map(|one| versions.iter().map(move |two| (one, two))) {
-            assert_eq!(host.call(&format!("pkg.version_cmp {left} {right}")), at.cmp(other) as i8, "{left} {right}");
+        for ((at, left), (other, right)) in
+            versions.iter().flat_map(|one| versions.iter().map(move |two| (one, two)))
+        {
+            assert_eq!(
+                host.call(&format!("pkg.version_cmp {left} {right}")),
+                at.cmp(other) as i8,
+                "{left} {right}"
+            );
         }
     }
 }

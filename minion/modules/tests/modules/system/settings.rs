@@ -12,7 +12,11 @@ const FINGERPRINT: &str = "SHA256:hoPubdu0lXPPRUuOCZ513ChgFyAbZ6f1aglRt4Nygoo";
 fn the_time_zone_moves_the_local_time() {
     let script = r"cp -L --parents /usr/share/zoneinfo/Europe/Berlin .; echo UTC > etc/timezone; printf '1 2 3\n4\nLOCAL\n' > etc/adjtime";
     let host = host("Debian", script);
-    host.refuses("timezone.system", json!({"name": "Mars/Olympus"}), "There is no time zone Mars/Olympus");
+    host.refuses(
+        "timezone.system",
+        json!({"name": "Mars/Olympus"}),
+        "There is no time zone Mars/Olympus",
+    );
     let changes = host.converges("timezone.system", json!({"name": "Europe/Berlin"}));
     assert_eq!(changes, json!({"timezone": "Europe/Berlin", "utc": true}));
     assert_eq!(host.sh("cat etc/timezone etc/adjtime").trim(), "Europe/Berlin\n1 2 3\n4\nUTC");
@@ -31,7 +35,10 @@ fn the_time_zone_moves_the_local_time() {
 
 #[test]
 fn a_kernel_setting_is_made_now_and_kept() {
-    let host = host("Debian", r"mkdir -p proc/sys/net/eth0.1; printf '1\t2\n' > proc/sys/net/eth0.1/range");
+    let host = host(
+        "Debian",
+        r"mkdir -p proc/sys/net/eth0.1; printf '1\t2\n' > proc/sys/net/eth0.1/range",
+    );
     host.converges("sysctl.present", json!({"name": "net.eth0/1.range", "value": "1 2"}));
     answers(
         &host,
@@ -41,19 +48,31 @@ fn a_kernel_setting_is_made_now_and_kept() {
         }),
     );
     assert_eq!(host.sh("grep -v '#' etc/sysctl.conf").trim(), "net.eth0/1.range = 3");
-    host.fails("sysctl.present", json!({"name": "net.other", "value": 1}), "The kernel has no setting");
+    host.fails(
+        "sysctl.present",
+        json!({"name": "net.other", "value": 1}),
+        "The kernel has no setting",
+    );
     host.sh("grep -x 'net.other = 1' etc/sysctl.conf");
-    for name in ["/etc/shadow", ".etc.shadow", "net/../../../etc/shadow", "net.//.//.//.etc.shadow"] {
+    for name in ["/etc/shadow", ".etc.shadow", "net/../../../etc/shadow", "net.//.//.//.etc.shadow"]
+    {
         host.call_fails(&format!("sysctl.get {name}"), "is no name of a kernel setting");
     }
 }
 
 #[test]
 fn locale_and_description_leave_other_variables_alone() {
-    let host = host("Arch", r"printf 'LANG=C\nLC_TIME=C\n' > etc/locale.conf; echo CHASSIS=vm > etc/machine-info");
+    let host = host(
+        "Arch",
+        r"printf 'LANG=C\nLC_TIME=C\n' > etc/locale.conf; echo CHASSIS=vm > etc/machine-info",
+    );
     host.converges("locale.system", json!({"name": "de_DE.UTF-8"}));
-    answers(&host, json!({"system.set_computer_desc 'a \"$b\"'": true, "system.get_computer_desc": "a \"$b\""}));
-    let read = host.sh(". etc/locale.conf; . etc/machine-info; echo $LANG $LC_TIME $CHASSIS $PRETTY_HOSTNAME");
+    answers(
+        &host,
+        json!({"system.set_computer_desc 'a \"$b\"'": true, "system.get_computer_desc": "a \"$b\""}),
+    );
+    let read = host
+        .sh(". etc/locale.conf; . etc/machine-info; echo $LANG $LC_TIME $CHASSIS $PRETTY_HOSTNAME");
     assert_eq!(read.trim(), "de_DE.UTF-8 C vm a \"$b\"");
 }
 
@@ -63,23 +82,36 @@ fn names_and_aliases_come_and_go() {
         "Debian",
         r"printf '# a: b\n::1 a b\n' > etc/hosts; printf '# a: b\na: b,\n  c\nd:  e # f\n' > etc/aliases",
     );
-    host.converges("host.present", json!({"name": "b", "ip": ["192.0.2.1", "192.0.2.2"], "clean": true}));
+    host.converges(
+        "host.present",
+        json!({"name": "b", "ip": ["192.0.2.1", "192.0.2.2"], "clean": true}),
+    );
     host.converges("host.absent", json!({"name": "b", "ip": "192.0.2.1"}));
     host.refuses("host.present", json!({"name": "b", "ip": "c"}), "ip has to be an IP address");
     host.holds("alias.present", json!({"name": "a", "target": ["b", "c"]}));
     host.converges("alias.absent", json!({"name": "a"}));
     host.converges("alias.present", json!({"name": "d", "target": "g"}));
-    assert_eq!(host.sh("cat etc/hosts etc/aliases").trim(), "# a: b\n::1\t\ta\n192.0.2.2\t\tb\n# a: b\nd: g # f");
+    assert_eq!(
+        host.sh("cat etc/hosts etc/aliases").trim(),
+        "# a: b\n::1\t\ta\n192.0.2.2\t\tb\n# a: b\nd: g # f"
+    );
 }
 
 #[test]
 fn a_hashed_host_is_found_again() {
-    let host = host("Debian", "mkdir etc/ssh; echo 'other,a ssh-rsa AAAA' > etc/ssh/ssh_known_hosts");
+    let host =
+        host("Debian", "mkdir etc/ssh; echo 'other,a ssh-rsa AAAA' > etc/ssh/ssh_known_hosts");
     host.converges("ssh_known_hosts.absent", json!({"name": "a"}));
-    host.converges("ssh_known_hosts.present", json!({"name": "example.org", "enc": "ssh-ed25519", "key": KEY}));
+    host.converges(
+        "ssh_known_hosts.present",
+        json!({"name": "example.org", "enc": "ssh-ed25519", "key": KEY}),
+    );
     assert_eq!(host.sh("cd etc/ssh; grep -c example *.old; stat -c %a *.old; rm *.old"), "1\n600");
     assert!(!host.sh("cat etc/ssh/*").contains("example"));
-    host.holds("ssh_known_hosts.present", json!({"name": "example.org", "fingerprint": FINGERPRINT}));
+    host.holds(
+        "ssh_known_hosts.present",
+        json!({"name": "example.org", "fingerprint": FINGERPRINT}),
+    );
     host.converges("ssh_known_hosts.absent", json!({"name": "example.org"}));
     assert_eq!(host.sh("cat etc/ssh/*").trim(), "other ssh-rsa AAAA");
     host.refuses(

@@ -5,7 +5,10 @@ use crate::files::sandbox::{Sandbox, is_root, with};
 use serde_json::json;
 
 fn host_with_ada(script: &str) -> Sandbox {
-    host("Debian", &format!("mkdir ada; echo ada:x:$(id -u):$(id -g)::/ada:/bin/sh > etc/passwd; {script}"))
+    host(
+        "Debian",
+        &format!("mkdir ada; echo ada:x:$(id -u):$(id -g)::/ada:/bin/sh > etc/passwd; {script}"),
+    )
 }
 
 #[test]
@@ -13,17 +16,37 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
     let host = host_with_ada(r"printf '# two\nssh-rsa BBBB b\nCCCC\n' > srv/keys; touch srv/none");
     let key = json!({"name": "AAAA", "user": "ada", "enc": "ed25519", "options": [r#"command="ssh-add \"a b\"""#]});
     assert_eq!(host.converges("ssh_auth.present", key.clone()), json!({"AAAA": "New"}));
-    assert_eq!(host.sh(r"stat -c %a ada/.ssh ada/.ssh/*; printf '# \377' >> ada/.ssh/authorized_keys"), "700\n600");
-    host.converges("ssh_auth.present", json!({"name": "any", "user": "ada", "source": "salt://keys"}));
+    assert_eq!(
+        host.sh(r"stat -c %a ada/.ssh ada/.ssh/*; printf '# \377' >> ada/.ssh/authorized_keys"),
+        "700\n600"
+    );
+    host.converges(
+        "ssh_auth.present",
+        json!({"name": "any", "user": "ada", "source": "salt://keys"}),
+    );
     let whole_line = json!({"name": "no-pty ssh-ed25519 AAAA at work", "user": "ada"});
     assert_eq!(host.converges("ssh_auth.present", whole_line), json!({"AAAA": "Updated"}));
     host.converges("ssh_auth.absent", json!({"name": "CCCC", "user": "ada"}));
-    assert_eq!(host.sh("cat -v ada/.ssh/*"), "no-pty ssh-ed25519 AAAA at work\n# M-^?\nssh-rsa BBBB b");
+    assert_eq!(
+        host.sh("cat -v ada/.ssh/*"),
+        "no-pty ssh-ed25519 AAAA at work\n# M-^?\nssh-rsa BBBB b"
+    );
     let only = json!({"name": "only", "user": "ada", "ssh_keys": ["ssh-rsa BBBB b", "DDDD"]});
-    host.refuses("ssh_auth.manage", with(&only, json!({"ssh_keys": null})), "write [] to remove every key");
-    assert_eq!(host.converges("ssh_auth.manage", only.clone()), json!({"AAAA": "Removed", "DDDD": "New"}));
+    host.refuses(
+        "ssh_auth.manage",
+        with(&only, json!({"ssh_keys": null})),
+        "write [] to remove every key",
+    );
+    assert_eq!(
+        host.converges("ssh_auth.manage", only.clone()),
+        json!({"AAAA": "Removed", "DDDD": "New"})
+    );
     let with_source = with(&only, json!({"source": "salt://keys"}));
-    assert_eq!(host.converges("ssh_auth.manage", with_source), json!({"CCCC": "New"}), "listed keys stay");
+    assert_eq!(
+        host.converges("ssh_auth.manage", with_source),
+        json!({"CCCC": "New"}),
+        "listed keys stay"
+    );
 
     host.holds("ssh_auth.absent", json!({"name": "AAAA", "user": "nonesuch"}));
     for (more, says) in [
@@ -42,11 +65,18 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
 
 #[test]
 fn a_link_does_not_get_a_users_key_into_the_file_of_another() {
-    for (link, target) in [("ada/.ssh", "/other"), ("ada/.ssh/authorized_keys", "/other/authorized_keys")] {
+    for (link, target) in
+        [("ada/.ssh", "/other"), ("ada/.ssh/authorized_keys", "/other/authorized_keys")]
+    {
         if is_root() {
-            let host =
-                host_with_ada(&format!("mkdir -p other $(dirname {link}); ln -s {target} {link}; chown -h 1 {link}"));
-            host.refuses("ssh_auth.present", json!({"name": "AAAA", "user": "ada"}), "that belongs to uid 1");
+            let host = host_with_ada(&format!(
+                "mkdir -p other $(dirname {link}); ln -s {target} {link}; chown -h 1 {link}"
+            ));
+            host.refuses(
+                "ssh_auth.present",
+                json!({"name": "AAAA", "user": "ada"}),
+                "that belongs to uid 1",
+            );
         }
     }
 }

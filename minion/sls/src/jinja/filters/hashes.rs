@@ -23,21 +23,31 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
     // Version 5 of RFC 9562.
     filter(environment, &["uuid"], |value, _| {
-        let mut id =
-            sha1::Sha1::new_with_prefix(UUID_NAMESPACE.to_be_bytes()).chain_update(bytes(&value)).finalize().to_vec();
+        let mut id = sha1::Sha1::new_with_prefix(UUID_NAMESPACE.to_be_bytes())
+            .chain_update(bytes(&value))
+            .finalize()
+            .to_vec();
         (id[6], id[8]) = (id[6] & 0x0f | 0x50, id[8] & 0x3f | 0x80);
         Ok([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&id[part])).join("-").into())
     });
     filter(environment, &["to_bytes"], |value, _| Ok(Value::from_bytes(bytes(&value))));
-    filter(environment, &["base64_encode"], |value, _| Ok(BASE64_STANDARD.encode(bytes(&value)).into()));
+    filter(environment, &["base64_encode"], |value, _| {
+        Ok(BASE64_STANDARD.encode(bytes(&value)).into())
+    });
     filter(environment, &["base64_decode"], |value, _| {
-        let decoded = crate::data::yaml::decode(&text(&value)).ok_or_else(|| error("the text is not base64"))?;
-        Ok(String::from_utf8(decoded).map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
+        let decoded = crate::data::yaml::decode(&text(&value))
+            .ok_or_else(|| error("the text is not base64"))?;
+        Ok(String::from_utf8(decoded)
+            .map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
     });
     filter(environment, &["urlencode"], |value, _| {
         let encoded = minijinja::filters::urlencode(&value)?.to_string();
-        Ok(if value.kind() == ValueKind::Map { encoded.replace("%20", "+").replace('/', "%2F") } else { encoded }
-            .into())
+        Ok(if value.kind() == ValueKind::Map {
+            encoded.replace("%20", "+").replace('/', "%2F")
+        } else {
+            encoded
+        }
+        .into())
     });
 }
 
@@ -48,7 +58,11 @@ pub(in crate::jinja) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
         "sha1" => hex::encode(sha1::Sha1::digest(bytes)),
         "sha256" => hex::encode(Sha256::digest(bytes)),
         "sha512" => hex::encode(Sha512::digest(bytes)),
-        other => return Err(error(format!("the digest '{other}' is none of md5, sha1, sha256, sha512"))),
+        other => {
+            return Err(error(format!(
+                "the digest '{other}' is none of md5, sha1, sha256, sha512"
+            )));
+        }
     }))
 }
 
@@ -57,6 +71,7 @@ fn bytes(value: &Value) -> Vec<u8> {
 }
 
 fn hmac(value: &Value, secret: &str) -> Result<Vec<u8>> {
-    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).map_err(|cause| error(cause.to_string()))?;
+    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes())
+        .map_err(|cause| error(cause.to_string()))?;
     Ok(mac.chain_update(bytes(value)).finalize().into_bytes().to_vec())
 }

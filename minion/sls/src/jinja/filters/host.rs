@@ -12,25 +12,33 @@ use saltern_wire::function::Invocation;
 
 pub(super) fn add(environment: &mut Environment<'_>) {
     let mut add = |names: &[&'static str], work: fn(&dyn Host, Value, &Arguments) -> Result| {
-        filter(environment, names, move |value, arguments| work(&*current_host()?, value, arguments));
+        filter(environment, names, move |value, arguments| {
+            work(&*current_host()?, value, arguments)
+        });
     };
     add(&["strftime", "date_format"], |host, value, arguments| {
-        let time = moment(host.now(), &value).map_err(|cause| error(format!("'{value}' is no date: {cause}")))?;
+        let time = moment(host.now(), &value)
+            .map_err(|cause| error(format!("'{value}' is no date: {cause}")))?;
         strftime(&time, &arguments.text_or(0, "format", "%Y-%m-%d"))
     });
     add(&["random"], |host, value, _| Ok(pick(host, &iterate(&value)?).unwrap_or_default()));
     add(&["random_str"], |host, value, _| random_text(host, &Arguments::of(&[value])));
     add(&["random_shuffle"], |host, value, arguments| {
         if arguments.given(0, "seed").is_some() {
-            return Err(error("random_shuffle with a seed needs Python's generator, which is not built in"));
+            return Err(error(
+                "random_shuffle with a seed needs Python's generator, which is not built in",
+            ));
         }
         let mut items = iterate(&value)?;
         items.sort_by_cached_key(|_| host.random());
         Ok(list_of(items))
     });
     add(&["which"], |host, value, _| {
-        let call =
-            Invocation { function: "cmd.which".into(), arguments: vec![text(&value).into()], ..Invocation::default() };
+        let call = Invocation {
+            function: "cmd.which".into(),
+            arguments: vec![text(&value).into()],
+            ..Invocation::default()
+        };
         Ok(from_json(&host.call(call).map_err(Error::into_jinja)?, false))
     });
 }
@@ -38,7 +46,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
 pub(in crate::jinja) fn strftime(time: &Zoned, format: &str) -> Result {
     let config = Config::new().custom(PosixCustom::new()).lenient(true);
     // Python's `%f` has six digits always.
-    let text = BrokenDownTime::from(time).to_string_with_config(&config, format.replace("%f", "%6f"));
+    let text =
+        BrokenDownTime::from(time).to_string_with_config(&config, format.replace("%f", "%6f"));
     text.map(Value::from).map_err(|cause| error(cause.to_string()))
 }
 
@@ -53,7 +62,8 @@ pub(in crate::jinja) fn random_text(host: &dyn Host, arguments: &Arguments) -> R
     };
     let usual: String = (' '..='~').filter(allowed).collect();
     let letters: Vec<char> = arguments.text_or(1, "chars", &usual).chars().collect();
-    let drawn: Option<String> = (0..arguments.number(0, "length", 20)).map(|_| pick(host, &letters)).collect();
+    let drawn: Option<String> =
+        (0..arguments.number(0, "length", 20)).map(|_| pick(host, &letters)).collect();
     drawn.map(Value::from).ok_or_else(|| error("there are no characters to choose from"))
 }
 

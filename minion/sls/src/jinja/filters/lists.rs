@@ -2,7 +2,9 @@
 
 use super::{Result, filter, is_list};
 use crate::data::values::sort;
-use crate::data::{List, Value, ValueKind, error, find, iterate, list_of, map_of, pairs, text, tuple};
+use crate::data::{
+    List, Value, ValueKind, error, find, iterate, list_of, map_of, pairs, text, tuple,
+};
 use crate::jinja::arguments::NAMED;
 use minijinja::value::Rest;
 use minijinja::{Environment, State};
@@ -19,7 +21,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         }
     });
     environment.add_filter("is_list", |value: Value| is_list(&value));
-    environment.add_filter("is_iter", |value: Value| value.as_str().is_none() && iterate(&value).is_ok());
+    environment
+        .add_filter("is_iter", |value: Value| value.as_str().is_none() && iterate(&value).is_ok());
     environment.add_filter("sequence", |value: Value| {
         if matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable | ValueKind::Map) {
             value
@@ -41,29 +44,40 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         let right = iterate(&arguments.get(0, "other").unwrap_or_default())?;
         let fill = arguments.get(NAMED, "fillvalue").unwrap_or(Value::from(()));
         let item = |list: &[Value], place: usize| list.get(place).unwrap_or(&fill).clone();
-        Ok((0..left.len().max(right.len())).map(|place| tuple([item(&left, place), item(&right, place)])).collect())
+        Ok((0..left.len().max(right.len()))
+            .map(|place| tuple([item(&left, place), item(&right, place)]))
+            .collect())
     });
     filter(environment, &["join"], |value, arguments| {
         let between = arguments.get(0, "d").map(|between| text(&between)).unwrap_or_default();
         let attribute = arguments.get(1, "attribute");
         let part = |item: Value| match &attribute {
-            Some(name) => {
-                find(&item, name, ".").map(|part| text(&part)).ok_or_else(|| error(format!("no attribute {name}")))
-            }
+            Some(name) => find(&item, name, ".")
+                .map(|part| text(&part))
+                .ok_or_else(|| error(format!("no attribute {name}"))),
             None if item.is_undefined() => Err(error("an item to join is undefined")),
             None => Ok(text(&item)),
         };
-        Ok(iterate(&value)?.into_iter().map(part).collect::<Result<Vec<_>>>()?.join(&between).into())
+        Ok(iterate(&value)?
+            .into_iter()
+            .map(part)
+            .collect::<Result<Vec<_>>>()?
+            .join(&between)
+            .into())
     });
     filter(environment, &["sort"], |value, arguments| {
         let reverse = arguments.given(0, "reverse").is_some();
         let cased = arguments.given(1, "case_sensitive").is_some();
         let names = arguments.get(2, "attribute").map(|names| text(&names));
-        let names: Vec<Value> = names.iter().flat_map(|names| names.split(',')).map(Value::from).collect();
+        let names: Vec<Value> =
+            names.iter().flat_map(|names| names.split(',')).map(Value::from).collect();
         let mut items = iterate(&value)?;
         let key = |item: &Value| match &names[..] {
             [] => folded(item, cased),
-            names => names.iter().map(|name| folded(&find(item, name, ".").unwrap_or_default(), cased)).collect(),
+            names => names
+                .iter()
+                .map(|name| folded(&find(item, name, ".").unwrap_or_default(), cased))
+                .collect(),
         };
         sort(&mut items, key, reverse)?;
         Ok(List::value(items))
@@ -75,8 +89,13 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         let cased = arguments.given(0, "case_sensitive").is_some();
         let place = usize::from(arguments.get(1, "by").is_some_and(|by| text(&by) == "value"));
         let reverse = arguments.given(2, "reverse").is_some();
-        let mut items: Vec<Value> = pairs(&value).into_iter().map(|(key, value)| tuple([key, value])).collect();
-        sort(&mut items, |pair| folded(&pair.get_item_by_index(place).unwrap_or_default(), cased), reverse)?;
+        let mut items: Vec<Value> =
+            pairs(&value).into_iter().map(|(key, value)| tuple([key, value])).collect();
+        sort(
+            &mut items,
+            |pair| folded(&pair.get_item_by_index(place).unwrap_or_default(), cased),
+            reverse,
+        )?;
         Ok(List::value(items))
     });
 }
@@ -94,7 +113,10 @@ fn flatten(value: &Value, levels: usize, out: &mut Vec<Value>) -> Result<()> {
 
 /// Text without regard to case, unless that counts.
 fn folded(value: &Value, cased: bool) -> Value {
-    value.as_str().filter(|_| !cased).map_or_else(|| value.clone(), |text| text.to_lowercase().into())
+    value
+        .as_str()
+        .filter(|_| !cased)
+        .map_or_else(|| value.clone(), |text| text.to_lowercase().into())
 }
 
 fn add_sets(environment: &mut Environment<'_>) {
@@ -113,7 +135,9 @@ fn add_sets(environment: &mut Environment<'_>) {
     });
     filter(environment, &["unique"], |value, _| iterate(&value).map(unique));
     filter(environment, &["exactly_n_true", "exactly_one_true"], |value, arguments| {
-        Ok((iterate(&value)?.iter().filter(|item| item.is_true()).count() == arguments.number(0, "amount", 1)).into())
+        Ok((iterate(&value)?.iter().filter(|item| item.is_true()).count()
+            == arguments.number(0, "amount", 1))
+        .into())
     });
 }
 
@@ -122,7 +146,13 @@ fn without(items: &[Value], others: &[Value]) -> Vec<Value> {
 }
 
 fn unique(items: Vec<Value>) -> Value {
-    list_of(items.iter().enumerate().filter(|(at, item)| !items[..*at].contains(item)).map(|(_, item)| item.clone()))
+    list_of(
+        items
+            .iter()
+            .enumerate()
+            .filter(|(at, item)| !items[..*at].contains(item))
+            .map(|(_, item)| item.clone()),
+    )
 }
 
 fn add_choices(environment: &mut Environment<'_>) {
@@ -138,13 +168,21 @@ fn add_choices(environment: &mut Environment<'_>) {
     for (name, wanted) in [("selectattr", true), ("rejectattr", false)] {
         environment.add_filter(
             name,
-            move |state: &mut State<'_, '_>, list: Value, path: Value, test: Rest<Value>| -> Result {
+            move |state: &mut State<'_, '_>,
+                  list: Value,
+                  path: Value,
+                  test: Rest<Value>|
+                  -> Result {
                 let mut chosen = Vec::new();
                 for item in if list.is_none() { Vec::new() } else { iterate(&list)? } {
                     let attribute = find(&item, &text(&path).into(), ".").unwrap_or_default();
                     let passed = match test.split_first() {
-                        Some((test, more)) => state.perform_test(&text(test), &[&[attribute], more].concat())?,
-                        None if attribute.is_undefined() => state.format(attribute).map(|_| false)?,
+                        Some((test, more)) => {
+                            state.perform_test(&text(test), &[&[attribute], more].concat())?
+                        }
+                        None if attribute.is_undefined() => {
+                            state.format(attribute).map(|_| false)?
+                        }
                         None => attribute.is_true(),
                     };
                     chosen.extend((passed == wanted).then_some(item));

@@ -1,31 +1,42 @@
 //! Filters that compare, query and change maps.
 
 use super::{Arguments, Result, filter};
-use crate::data::{Map, Value, deep_copy, error, from_json, get, iterate, list_of, map_of, pairs, to_json};
+use crate::data::{
+    Map, Value, deep_copy, error, from_json, get, iterate, list_of, map_of, pairs, to_json,
+};
 use indexmap::IndexSet;
 use minijinja::Environment;
 
 pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["compare_dicts"], |old, arguments| {
         let new = arguments.needed(0, "new")?;
-        let keys: IndexSet<Value> = pairs(&new).into_iter().chain(pairs(&old)).map(|(key, _)| key).collect();
+        let keys: IndexSet<Value> =
+            pairs(&new).into_iter().chain(pairs(&old)).map(|(key, _)| key).collect();
         Ok(map_of(keys.into_iter().filter_map(|key| {
             let sides = [("old", get(&old, key.clone())), ("new", get(&new, key.clone()))];
-            (sides[0].1 != sides[1].1)
-                .then(|| (key, map_of(sides.map(|(side, value)| (side, value.unwrap_or("".into()))))))
+            (sides[0].1 != sides[1].1).then(|| {
+                (key, map_of(sides.map(|(side, value)| (side, value.unwrap_or("".into())))))
+            })
         })))
     });
     filter(environment, &["json_query"], |value, arguments| {
-        let found = jmespath::compile(&arguments.text(0, "expr")?).and_then(|query| query.search(to_json(&value)));
+        let found = jmespath::compile(&arguments.text(0, "expr")?)
+            .and_then(|query| query.search(to_json(&value)));
         Ok(from_json(&serde_json::json!(found.map_err(|cause| error(cause.to_string()))?), false))
     });
     filter(environment, &["to_entries"], |value, _| {
-        Ok(list_of(pairs(&value).into_iter().map(|(key, value)| map_of([("key", key), ("value", value)]))))
+        Ok(list_of(
+            pairs(&value).into_iter().map(|(key, value)| map_of([("key", key), ("value", value)])),
+        ))
     });
     filter(environment, &["from_entries"], |value, _| {
-        Ok(map_of(iterate(&value)?.iter().map(|entry| (get(entry, "key"), get(entry, "value").into()))))
+        Ok(map_of(
+            iterate(&value)?.iter().map(|entry| (get(entry, "key"), get(entry, "value").into())),
+        ))
     });
-    filter(environment, &["set_dict_key_value"], |map, arguments| change(map, arguments, |_, new| Ok(new)));
+    filter(environment, &["set_dict_key_value"], |map, arguments| {
+        change(map, arguments, |_, new| Ok(new))
+    });
     filter(environment, &["append_dict_key_value"], |map, arguments| {
         change(map, arguments, |old, new| joined(old, vec![new]))
     });

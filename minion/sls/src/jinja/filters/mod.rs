@@ -15,7 +15,9 @@ pub(super) use host::{random_text, strftime};
 
 use super::arguments::Arguments;
 use crate::data::python::{Json, json, json_text};
-use crate::data::{Style, Value, ValueKind, changeable, dump, error, find, from_json, iterate, load, text};
+use crate::data::{
+    Style, Value, ValueKind, changeable, dump, error, find, from_json, iterate, load, text,
+};
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
@@ -55,7 +57,10 @@ fn filter(
 fn register(environment: &mut Environment<'_>, name: &'static str, work: Arc<Filter>) {
     environment.add_filter(
         name,
-        move |state: &mut State<'_, '_>, mut value: Value, mut values: Rest<Value>, named: Kwargs| {
+        move |state: &mut State<'_, '_>,
+              mut value: Value,
+              mut values: Rest<Value>,
+              named: Kwargs| {
             if value.is_undefined() && !matches!(name, "default" | "d") {
                 // An error wherever printing it would be one.
                 value = state.format(value)?.into();
@@ -63,7 +68,8 @@ fn register(environment: &mut Environment<'_>, name: &'static str, work: Arc<Fil
             values.push(named.into());
             let arguments = Arguments::of(&values);
             let result = work(value.clone(), &arguments)?;
-            // These pick values and change none. `join` does change a text, which it takes as a list of characters.
+            // These pick values and change none. `join` does change a text, which it takes as a
+            // list of characters.
             let only_picks = matches!(name, "default" | "d" | "traverse" | "json_query")
                 || (name == "join" && value.as_str().is_none());
             if !only_picks {
@@ -108,13 +114,19 @@ fn add_data(environment: &mut Environment<'_>) {
         Ok(format!("'{}'", text(&value).replace('\'', "''").replace('\n', "\n\n")).into())
     });
     environment.add_filter("yaml_encode", |value: Value| match value.kind() {
-        ValueKind::Map | ValueKind::Seq => Err(error("yaml_encode() only works with YAML scalar data")),
+        ValueKind::Map | ValueKind::Seq => {
+            Err(error("yaml_encode() only works with YAML scalar data"))
+        }
         _ => json(&value, Json::default()),
     });
     filter(environment, &["default", "d"], |value, arguments| {
         let default = arguments.get(0, "default_value").unwrap_or_else(|| "".into());
         let empty_too = arguments.given(1, "boolean").is_some();
-        Ok(if value.is_undefined() || empty_too && !value.is_true() { changeable(&default) } else { value })
+        Ok(if value.is_undefined() || empty_too && !value.is_true() {
+            changeable(&default)
+        } else {
+            value
+        })
     });
     filter(environment, &["traverse"], |value, arguments| {
         let delimiter = arguments.delimiter(2);
@@ -145,7 +157,10 @@ pub(super) fn read(kind: &str, content: &str) -> Result {
 fn add_tests(environment: &mut Environment<'_>) {
     environment.add_test("iterable", |value: Value| iterate(&value).is_ok());
     environment.add_test("sequence", |value: Value| {
-        matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable | ValueKind::String | ValueKind::Map)
+        matches!(
+            value.kind(),
+            ValueKind::Seq | ValueKind::Iterable | ValueKind::String | ValueKind::Map
+        )
     });
     environment.add_test("list", |value: Value| is_list(&value));
     environment.add_test("callable", |value: Value| {

@@ -13,21 +13,32 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         }
         let Some(text) = value.as_str().map(|text| text.trim().replace('_', "")) else {
             return Ok(f64::try_from(value.clone()).map_or_else(
-                |_| if value.kind() == ValueKind::Bool { i64::from(value.is_true()).into() } else { default.clone() },
+                |_| {
+                    if value.kind() == ValueKind::Bool {
+                        i64::from(value.is_true()).into()
+                    } else {
+                        default.clone()
+                    }
+                },
                 |number| if value.is_integer() { value.clone() } else { (number as i64).into() },
             ));
         };
         let digits = if radix == 16 { text.trim_start_matches("0x") } else { &text };
         let whole = i64::from_str_radix(digits, radix).ok();
-        Ok(whole.or_else(|| text.parse::<f64>().ok().map(|number| number as i64)).map_or(default, Value::from))
+        Ok(whole
+            .or_else(|| text.parse::<f64>().ok().map(|number| number as i64))
+            .map_or(default, Value::from))
     });
     filter(environment, &["float"], |value, arguments| {
         let default = arguments.get(0, "default").unwrap_or_else(|| 0.0.into());
-        let number = value.as_str().map_or_else(|| f64::try_from(value.clone()).ok(), |text| text.trim().parse().ok());
+        let number = value
+            .as_str()
+            .map_or_else(|| f64::try_from(value.clone()).ok(), |text| text.trim().parse().ok());
         Ok(number.map_or(default, Value::from))
     });
     filter(environment, &["round"], |value, arguments| {
-        let method = arguments.get(1, "method").map_or_else(|| "common".into(), |method| text(&method));
+        let method =
+            arguments.get(1, "method").map_or_else(|| "common".into(), |method| text(&method));
         let precision = arguments.get(0, "precision").map_or(Ok(0), u8::try_from)?;
         let number = f64::try_from(value.clone())?;
         let scale = 10f64.powi(precision.into());
@@ -41,11 +52,17 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
     filter(environment, &["to_num", "str_to_num"], |value, _| {
         let text = text(&value);
-        Ok(text.parse::<i64>().map(Value::from).or(text.parse::<f64>().map(Value::from)).unwrap_or(value))
+        Ok(text
+            .parse::<i64>()
+            .map(Value::from)
+            .or(text.parse::<f64>().map(Value::from))
+            .unwrap_or(value))
     });
     filter(environment, &["is_hex"], |value, _| {
         let text = text(&value);
-        Ok((!text.is_empty() && text.trim_start_matches("0x").bytes().all(|c| c.is_ascii_hexdigit())).into())
+        Ok((!text.is_empty()
+            && text.trim_start_matches("0x").bytes().all(|c| c.is_ascii_hexdigit()))
+        .into())
     });
     filter(environment, &["avg"], |value, _| {
         let numbers = items(&value).into_iter().map(f64::try_from).collect::<Result<Vec<_>>>()?;

@@ -9,7 +9,8 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 
-/// Compiled expressions that a thread keeps. Templates use a few of them in loops, and compiling costs more than rendering.
+/// Compiled expressions that a thread keeps. Templates use a few of them in loops, and compiling
+/// costs more than rendering.
 const CACHED_MAX: usize = 64;
 
 thread_local! {
@@ -22,8 +23,10 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["regex_replace"], |value, arguments| {
         let regex = compiled(arguments, 2, "")?;
         let subject = text(&value);
-        let unescape = |part: &str| part.replace(r"\n", "\n").replace(r"\t", "\t").replace(r"\r", "\r");
-        let template = arguments.text(1, "val")?.split(r"\\").map(unescape).collect::<Vec<_>>().join(r"\\");
+        let unescape =
+            |part: &str| part.replace(r"\n", "\n").replace(r"\t", "\t").replace(r"\r", "\r");
+        let template =
+            arguments.text(1, "val")?.split(r"\\").map(unescape).collect::<Vec<_>>().join(r"\\");
         let mut out = String::new();
         let mut done = 0;
         for found in regex.captures_iter(subject.as_str()) {
@@ -36,7 +39,9 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok((out + &subject[done..]).into())
     });
     filter(environment, &["regex_escape"], |value, _| {
-        let escaped = |c| "()[]{}?*+-|^$\\.&~# \t\n\r\x0b\x0c".contains(c).then_some('\\').into_iter().chain([c]);
+        let escaped = |c| {
+            "()[]{}?*+-|^$\\.&~# \t\n\r\x0b\x0c".contains(c).then_some('\\').into_iter().chain([c])
+        };
         Ok(text(&value).chars().flat_map(escaped).collect::<String>().into())
     });
     environment.add_test("match", |value: Value, mut values: Rest<Value>, named: Kwargs| {
@@ -56,13 +61,16 @@ fn compiled(arguments: &Arguments, flags_place: usize, anchor: &str) -> Result<R
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
-        let regex =
-            Rc::new(Regex::new(&translate(&pattern)).map_err(|cause| error(format!("regular expression: {cause}")))?);
+        let regex = Rc::new(
+            Regex::new(&translate(&pattern))
+                .map_err(|cause| error(format!("regular expression: {cause}")))?,
+        );
         Ok(cache.entry(pattern).or_insert(regex).clone())
     })
 }
 
-/// Python's syntax in that of `fancy_regex`: `$` also matches before a last line break, and classes do not nest.
+/// Python's syntax in that of `fancy_regex`: `$` also matches before a last line break, and classes
+/// do not nest.
 fn translate(pattern: &str) -> String {
     let mut out = String::new();
     let mut letters = pattern.chars().peekable();
@@ -77,7 +85,11 @@ fn translate(pattern: &str) -> String {
             ('$', false) => out += r"(?:$|(?=\n\z))",
             ('[', false) => {
                 in_class = true;
-                out.extend([Some('['), letters.next_if_eq(&'^'), letters.next_if_eq(&']')].into_iter().flatten());
+                out.extend(
+                    [Some('['), letters.next_if_eq(&'^'), letters.next_if_eq(&']')]
+                        .into_iter()
+                        .flatten(),
+                );
             }
             ('[' | '&' | '~', true) => out.extend(['\\', letter]),
             _ => {
@@ -92,7 +104,14 @@ fn translate(pattern: &str) -> String {
 /// The groups of the first match, the whole of it where there are none, or nothing.
 fn groups(value: &Value, arguments: &Arguments, anchor: &str) -> Result {
     let subject = text(value);
-    let found = compiled(arguments, 1, anchor)?.captures(subject.as_str()).map_err(|cause| error(cause.to_string()))?;
+    let found = compiled(arguments, 1, anchor)?
+        .captures(subject.as_str())
+        .map_err(|cause| error(cause.to_string()))?;
     let Some(found) = found else { return Ok(().into()) };
-    Ok(tuple(found.iter().skip(usize::from(found.len() > 1)).map(|group| group.map(|group| group.as_str()).into())))
+    Ok(tuple(
+        found
+            .iter()
+            .skip(usize::from(found.len() > 1))
+            .map(|group| group.map(|group| group.as_str()).into()),
+    ))
 }

@@ -1,7 +1,9 @@
-//! The minion's end of the bridge: what is not built in goes to stock Salt, and Salt's questions come back to this run.
+//! The minion's end of the bridge: what is not built in goes to stock Salt, and Salt's questions
+//! come back to this run.
 //!
-//! **Invariants.** Without `salt_bridge: true` no Python starts. Salt sees the files, grains and pillar of this run and no others.
-//! Own modules come from `base` and from the environments that the run uses: the right to push to another one reaches no host.
+//! **Invariants.** Without `salt_bridge: true` no Python starts. Salt sees the files, grains and
+//! pillar of this run and no others. Own modules come from `base` and from the environments that
+//! the run uses: the right to push to another one reaches no host.
 
 mod state;
 mod sync;
@@ -56,10 +58,13 @@ impl Sources {
         })
     }
 
-    /// Whether a state module is Salt's or the tree's. Which of those react to `watch` shows only when they are loaded.
+    /// Whether a state module is Salt's or the tree's. Which of those react to `watch` shows only
+    /// when they are loaded.
     pub(super) fn may_react(&self, module: &str) -> bool {
         !modules::all_states().any(|state| state.name.split('.').next() == Some(module))
-            || self.own_python().is_ok_and(|own| own.states.contains_key(&format!("{module}.mod_watch")))
+            || self
+                .own_python()
+                .is_ok_and(|own| own.states.contains_key(&format!("{module}.mod_watch")))
     }
 
     /// The Python that the tree brings along.
@@ -76,9 +81,15 @@ impl Sources {
             return Ok(());
         }
         for dir in OwnPython::DIRS {
-            for entry in self.list(environment, dir)?.into_iter().flatten().filter(|entry| !entry.is_dir) {
+            for entry in
+                self.list(environment, dir)?.into_iter().flatten().filter(|entry| !entry.is_dir)
+            {
                 let path = format!("{dir}/{}", entry.path);
-                self.bridged.own.borrow_mut().add(&*self.files(), environment, &path).map_err(failed)?;
+                self.bridged
+                    .own
+                    .borrow_mut()
+                    .add(&*self.files(), environment, &path)
+                    .map_err(failed)?;
                 // A process that runs already does not have it.
                 self.bridged.bridge.take();
             }
@@ -87,16 +98,21 @@ impl Sources {
         Ok(())
     }
 
-    /// Whether Salt has an execution function. If it cannot be asked the call is let through, and fails with the reason.
+    /// Whether Salt has an execution function. If it cannot be asked the call is let through, and
+    /// fails with the reason.
     pub(super) fn salt_has(&self, function: &str) -> bool {
-        let lacks = || self.ask_salt(&Request::Lacks { function, state: false }).is_ok_and(|reason| !reason.is_null());
+        let lacks = || {
+            self.ask_salt(&Request::Lacks { function, state: false })
+                .is_ok_and(|reason| !reason.is_null())
+        };
         !(needs_daemons(function) || lacks())
     }
 
     /// Has Salt run an execution function; `None` if the bridge is off or cannot.
     pub(super) fn call_salt(&self, call: &Invocation) -> Option<Outcomes> {
-        let host =
-            HOST.with_borrow(Weak::upgrade).filter(|_| self.settings.salt.bridge && !needs_daemons(&call.function))?;
+        let host = HOST
+            .with_borrow(Weak::upgrade)
+            .filter(|_| self.settings.salt.bridge && !needs_daemons(&call.function))?;
         Some(host.change(|| self.ask_salt(&Request::Call(call))).map(|mut answer| Returned {
             retcode: answer["retcode"].as_i64().map_or(0, |code| i32::try_from(code).unwrap_or(1)),
             value: answer.get_mut("value").map(Value::take).unwrap_or_default(),
@@ -113,9 +129,15 @@ impl Sources {
         self.ask_salt_for(renderer.minion(), request)
     }
 
-    pub(super) fn ask_salt_for(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, FunctionError> {
+    pub(super) fn ask_salt_for(
+        &self,
+        minion: &Minion,
+        request: &Request<'_>,
+    ) -> Result<Value, FunctionError> {
         let answers = Answers { sources: self, files: self.files(), own: self.own_python()? };
-        let new = || Bridge::new(self.settings.salt.process.clone(), self.templates.context.clock.clone());
+        let new = || {
+            Bridge::new(self.settings.salt.process.clone(), self.templates.context.clock.clone())
+        };
         let mut bridge = self.bridged.bridge.take().unwrap_or_else(new);
         let answer = bridge.request(minion, request, &answers);
         if !bridge.is_warm() {
@@ -145,10 +167,15 @@ impl Peer for Answers<'_> {
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {
-        let host = HOST.with_borrow(Weak::upgrade).filter(|_| self.sources.templates.is_built_in(&call.function));
-        let host =
-            host.ok_or_else(|| format!("{} needs Salt's own daemons, or a minion with masters", call.function))?;
-        modules::call(&host, call).map(|returned| returned.value).map_err(|failure| failure.to_string())
+        let host = HOST
+            .with_borrow(Weak::upgrade)
+            .filter(|_| self.sources.templates.is_built_in(&call.function));
+        let host = host.ok_or_else(|| {
+            format!("{} needs Salt's own daemons, or a minion with masters", call.function)
+        })?;
+        modules::call(&host, call)
+            .map(|returned| returned.value)
+            .map_err(|failure| failure.to_string())
     }
 
     fn is_local(&self) -> bool {

@@ -28,18 +28,30 @@ pub(super) struct Progress {
 
 impl Engine {
     /// Gives these states of a run to Salt, and makes sure that it starts.
-    pub(in crate::run) fn hand_to_salt(&self, low: &Low, states: &[&State]) -> Result<(), FunctionError> {
+    pub(in crate::run) fn hand_to_salt(
+        &self,
+        low: &Low,
+        states: &[&State],
+    ) -> Result<(), FunctionError> {
         if let Some(state) = states.first().filter(|_| self.host.root().parent().is_some()) {
-            return Err(failed(format!("{}: stock Salt would change / instead of state_root", state.place)));
+            return Err(failed(format!(
+                "{}: stock Salt would change / instead of state_root",
+                state.place
+            )));
         }
         let lowstate = low.states().map(chunk).collect();
         let bridged = states.iter().copied().map(key).collect();
-        self.sources.bridged.progress.replace(Progress { lowstate, bridged, ..Progress::default() });
+        self.sources.bridged.progress.replace(Progress {
+            lowstate,
+            bridged,
+            ..Progress::default()
+        });
         self.tell_progress()
     }
 
     pub(in crate::run) fn is_bridged(&self, state: &State) -> bool {
-        self.sources.settings.salt.bridge && self.sources.bridged.progress.borrow().bridged.contains(&key(state))
+        self.sources.settings.salt.bridge
+            && self.sources.bridged.progress.borrow().bridged.contains(&key(state))
     }
 
     /// Takes note of the states that are done.
@@ -52,8 +64,11 @@ impl Engine {
         if finished.len() < progress.results.len() {
             (progress.results, progress.told) = (Vec::new(), None);
         }
-        for (number, Finished { state, report, .. }) in finished.iter().enumerate().skip(progress.results.len()) {
-            let installs = matches!(state.module.as_str(), "pkg" | "pip") || state.flag("reload_modules") == Some(true);
+        for (number, Finished { state, report, .. }) in
+            finished.iter().enumerate().skip(progress.results.len())
+        {
+            let installs = matches!(state.module.as_str(), "pkg" | "pip")
+                || state.flag("reload_modules") == Some(true);
             progress.stale |= installs && report.has_changes() && report.result.is_some();
             let result = json!({
                 "name": state.name, "result": report.result, "changes": report.changes, "comment": report.comment,
@@ -63,20 +78,29 @@ impl Engine {
         }
     }
 
-    pub(in crate::run) fn call_state_in_salt(&self, call: StateCall) -> Result<StateResult, FunctionError> {
+    pub(in crate::run) fn call_state_in_salt(
+        &self,
+        call: StateCall,
+    ) -> Result<StateResult, FunctionError> {
         let StateCall { state, arguments: mut low, test, changed, .. } = call;
         // Salt's file states check a new file before it replaces the old one.
-        let checks_itself = matches!(state.full_function().as_str(), "file.managed" | "file.serialize");
-        low.retain(|name, _| !DONE_HERE.contains(&name.as_str()) && (name != "check_cmd" || checks_itself));
+        let checks_itself =
+            matches!(state.full_function().as_str(), "file.managed" | "file.serialize");
+        low.retain(|name, _| {
+            !DONE_HERE.contains(&name.as_str()) && (name != "check_cmd" || checks_itself)
+        });
         for (name, value) in &mut low {
-            if let Some(original) = state.chunk.get(name).filter(|original| to_json(original) == *value) {
+            if let Some(original) =
+                state.chunk.get(name).filter(|original| to_json(original) == *value)
+            {
                 *value = exact(original);
             }
         }
         low.extend(low.get("umask").cloned().map(|umask| ("__umask__".into(), umask)));
         let watch = changed.map(|changed| changed.iter().map(|other| chunk(other)).collect());
         self.tell_progress()?;
-        let answer = self.host.change(|| self.sources.ask_salt(&Request::State { low, test, watch }))?;
+        let answer =
+            self.host.change(|| self.sources.ask_salt(&Request::State { low, test, watch }))?;
         for input in answer["inputs"].as_array().into_iter().flatten() {
             self.tree.note(format!("salt {input}"), String::new);
         }

@@ -1,6 +1,7 @@
 //! The grains of a tree's `_grains`, and `saltutil.sync_*`.
 //!
-//! Modules need no syncing: every call takes them from its revision. Grains do, because targets and pillar need them on masters.
+//! Modules need no syncing: every call takes them from its revision. Grains do, because targets and
+//! pillar need them on masters.
 
 use crate::run::engine::{Engine, Site, Sources, failed};
 use crate::settings::StateSettings;
@@ -37,7 +38,11 @@ impl Engine {
         let args = catalog::parameters_of(&call.function)
             .and_then(|parameters| Args::bind(parameters, &call.arguments, &call.keywords).ok());
         let environment = args.and_then(|args| args.text("saltenv").ok()?);
-        engine.sources.options.borrow_mut().extend(environment.map(|name| ("saltenv".into(), name.into())));
+        engine
+            .sources
+            .options
+            .borrow_mut()
+            .extend(environment.map(|name| ("saltenv".into(), name.into())));
         let Some(grains) = engine.sources.sync_grains()? else { return Ok(engine) };
         context.grains = Arc::new(grains);
         drop(engine);
@@ -52,21 +57,30 @@ impl Sources {
     pub(in crate::run) fn sync(&self, kind: &str) -> Outcomes {
         let named = self.environment();
         let known = self.files().environments();
-        if let Some(environment) = named.split(',').find(|name| *name != BASE && !known.iter().any(|one| one == name)) {
-            return Err(failed(format!("there is no environment '{environment}': name one of {known:?}")));
+        if let Some(environment) =
+            named.split(',').find(|name| *name != BASE && !known.iter().any(|one| one == name))
+        {
+            return Err(failed(format!(
+                "there is no environment '{environment}': name one of {known:?}"
+            )));
         }
         let own = self.own_python()?;
         let mut synced = self.dir().map(SYNCED).unwrap_or_default();
         let mut changed = Map::new();
         for dir in OwnPython::DIRS.into_iter().filter(|dir| kind == "all" || dir[1..] == *kind) {
-            let latest: BTreeMap<_, _> = own.files.iter().map(|(environment, path)| (path, environment)).collect();
+            let latest: BTreeMap<_, _> =
+                own.files.iter().map(|(environment, path)| (path, environment)).collect();
             synced.retain(|path, _| !path.starts_with(dir) || latest.contains_key(&path));
             let mut names = Vec::new();
-            for (path, environment) in latest.into_iter().filter(|(path, _)| path.starts_with(dir)) {
+            for (path, environment) in latest.into_iter().filter(|(path, _)| path.starts_with(dir))
+            {
                 if !self.settings.salt.bridge {
-                    return Err(failed(Place { file: path.clone(), line: 1 }.needs_bridge("Python")));
+                    return Err(failed(
+                        Place { file: path.clone(), line: 1 }.needs_bridge("Python"),
+                    ));
                 }
-                let bytes = self.files().read(environment, path).map_err(failed)?.unwrap_or_default();
+                let bytes =
+                    self.files().read(environment, path).map_err(failed)?.unwrap_or_default();
                 let digest = Value::from(blake3::hash(&bytes).to_string());
                 if synced.insert(path.clone(), digest.clone()) != Some(digest) {
                     names.push(path[1..].trim_end_matches(".py").replace('/', "."));
@@ -78,7 +92,8 @@ impl Sources {
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
     }
 
-    /// All grains, if those of the tree are not the ones that this call began with. By then the masters have them.
+    /// All grains, if those of the tree are not the ones that this call began with. By then the
+    /// masters have them.
     fn sync_grains(&self) -> Result<Option<Map>, FunctionError> {
         let context = &self.templates.context;
         let salt = &self.settings.salt;
@@ -90,8 +105,12 @@ impl Sources {
         let mut facts = grains::host_facts();
         let set = self.dir().grains().unwrap_or_default();
         let merged = |facts: &Map| grains::merged(&context.id, facts, &salt.grains, &set);
-        // A module must not see what it gave the last time: one that adds to a list would add again.
-        let found = module.map(|place| self.run_grains(&place, &merged(&facts))).transpose()?.unwrap_or_default();
+        // A module must not see what it gave the last time: one that adds to a list would add
+        // again.
+        let found = module
+            .map(|place| self.run_grains(&place, &merged(&facts)))
+            .transpose()?
+            .unwrap_or_default();
         facts.extend(found.clone());
         let all = merged(&facts);
         // An earlier run may have been killed after it kept them, and before it told the agent.
@@ -104,16 +123,21 @@ impl Sources {
 
     /// What the modules of `_grains` give. `first` is the place of one of them.
     fn run_grains(&self, first: &Place, known: &Map) -> Result<Map, FunctionError> {
-        let [grains, pillar, options] =
-            [known, &Map::new(), &*self.options.borrow()].map(|map| from_json(&map.clone().into(), false));
+        let [grains, pillar, options] = [known, &Map::new(), &*self.options.borrow()]
+            .map(|map| from_json(&map.clone().into(), false));
         let answer = self.ask_salt_for(&Minion { grains, pillar, options }, &Request::Grains);
-        Ok(answer.map_err(|cause| failed(first.refuse(cause.to_string())))?.as_object().cloned().unwrap_or_default())
+        Ok(answer
+            .map_err(|cause| failed(first.refuse(cause.to_string())))?
+            .as_object()
+            .cloned()
+            .unwrap_or_default())
     }
 
     fn report_grains(&self, found: &Map, kept: &Map) -> Result<(), FunctionError> {
         if let Some(masters) = &self.templates.masters {
             self.keep(grains::OF_TREE, found)?;
-            let refresh = Invocation { function: "saltutil.refresh_grains".into(), ..Invocation::default() };
+            let refresh =
+                Invocation { function: "saltutil.refresh_grains".into(), ..Invocation::default() };
             if let Err(cause) = masters.call_agent(refresh) {
                 // So that the next run tries again.
                 return self.keep(grains::OF_TREE, kept).and(Err(failed(cause)));

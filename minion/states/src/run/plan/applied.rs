@@ -1,6 +1,8 @@
-//! What was last applied to this host, which tells drift from intended changes. It holds digests only.
+//! What was last applied to this host, which tells drift from intended changes. It holds digests
+//! only.
 //!
-//! **Caveats.** It is written at the end of a run. Where it is lost, every change counts as intended.
+//! **Caveats.** It is written at the end of a run. Where it is lost, every change counts as
+//! intended.
 
 use super::digest::{Digest, Key};
 use super::inputs::Inputs;
@@ -19,14 +21,16 @@ use std::path::Path;
 
 const FILE: &str = "states.applied";
 
-/// With more resources than this, those outside of the last run are forgotten: names with a date in them never come again.
+/// With more resources than this, those outside of the last run are forgotten: names with a date in
+/// them never come again.
 const RESOURCES_MAX: usize = 20_000;
 
 /// Plans and deployments that are remembered: the newest.
 const JOBS_MAX: usize = 256;
 
 /// Requisites under which a state runs only for another one's sake.
-const TRIGGERS: [&str; 6] = ["onchanges", "onchanges_any", "onfail", "onfail_any", "onfail_all", "prereq"];
+const TRIGGERS: [&str; 6] =
+    ["onchanges", "onchanges_any", "onfail", "onfail_any", "onfail_all", "prereq"];
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Applied {
@@ -47,7 +51,10 @@ struct Resource {
 
 impl Applied {
     pub(super) fn load(data_dir: &Path) -> Self {
-        std::fs::read(data_dir.join(FILE)).ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).unwrap_or_default()
+        std::fs::read(data_dir.join(FILE))
+            .ok()
+            .and_then(|bytes| rmp_serde::from_slice(&bytes).ok())
+            .unwrap_or_default()
     }
 
     /// Returns once it is on the disk that `jid` has taken up `subject`.
@@ -88,7 +95,9 @@ impl Applied {
         states: impl Iterator<Item = (&'a Finished, Observed)>,
     ) {
         let mut by_resource = BTreeMap::<_, Vec<_>>::new();
-        states.for_each(|state| by_resource.entry(resource_of(key, &state.0.state)).or_default().push(state));
+        states.for_each(|state| {
+            by_resource.entry(resource_of(key, &state.0.state)).or_default().push(state)
+        });
         if self.resources.len() > RESOURCES_MAX {
             self.resources.retain(|resource, _| by_resource.contains_key(resource));
         }
@@ -98,26 +107,41 @@ impl Applied {
     }
 
     /// Why a state of a plan would change something, if it would.
-    pub(super) fn cause(&self, key: &Key, host: &Host, finished: &Finished, observed: &Observed) -> Option<Cause> {
-        let Finished { state, report, .. } = Some(finished).filter(|finished| would_change(&finished.report))?;
+    pub(super) fn cause(
+        &self,
+        key: &Key,
+        host: &Host,
+        finished: &Finished,
+        observed: &Observed,
+    ) -> Option<Cause> {
+        let Finished { state, report, .. } =
+            Some(finished).filter(|finished| would_change(&finished.report))?;
         let has_any = |names: &[&str]| names.iter().any(|name| state.chunk.contains_key(*name));
         if observed.reacted || has_any(&TRIGGERS) {
             return Some(Cause::Triggered);
         }
-        let Some(resource) = self.resources.get(&resource_of(key, state)) else { return Some(Cause::Intended) };
-        if resource.states.get(&key.bytes(state.tag())).is_some_and(|before| before.agree(&observed.inputs)) {
+        let Some(resource) = self.resources.get(&resource_of(key, state)) else {
+            return Some(Cause::Intended);
+        };
+        if resource
+            .states
+            .get(&key.bytes(state.tag()))
+            .is_some_and(|before| before.agree(&observed.inputs))
+        {
             let is_recurring = report.may_run && !has_any(&["unless", "creates"]);
             return Some(if is_recurring { Cause::Recurring } else { Cause::Drift });
         }
-        let replaces =
-            matches!(state.function.as_str(), "managed" | "serialize") && report.changes.get("diff").is_some();
-        let overwrites = replaces && resource.content.is_some_and(|left| Some(left) != key.file(host, &state.name));
+        let replaces = matches!(state.function.as_str(), "managed" | "serialize")
+            && report.changes.get("diff").is_some();
+        let overwrites = replaces
+            && resource.content.is_some_and(|left| Some(left) != key.file(host, &state.name));
         Some(if overwrites { Cause::IntendedOverDrift } else { Cause::Intended })
     }
 
     fn save(&self, data_dir: &Path) -> io::Result<()> {
         let fresh = data_dir.join(format!("{FILE}.new"));
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
         file.write_all(&rmp_serde::to_vec(self).map_err(io::Error::other)?)?;
         file.sync_data()?;
         std::fs::rename(fresh, data_dir.join(FILE))
@@ -126,7 +150,8 @@ impl Applied {
 
 impl Resource {
     fn note(&mut self, key: &Key, host: &Host, states: &[(&Finished, Observed)]) {
-        let tags: Vec<Digest> = states.iter().map(|(finished, _)| key.bytes(finished.state.tag())).collect();
+        let tags: Vec<Digest> =
+            states.iter().map(|(finished, _)| key.bytes(finished.state.tag())).collect();
         for ((Finished { state, report, ran, .. }, observed), tag) in states.iter().zip(&tags) {
             if !ran || report.is_failure() {
                 continue;
@@ -136,7 +161,9 @@ impl Resource {
                 self.states.retain(|held, _| tags.contains(held));
             }
             let before = self.states.insert(*tag, observed.inputs.clone());
-            if state.module == "file" && (report.has_changes() || before.as_ref() != Some(&observed.inputs)) {
+            if state.module == "file"
+                && (report.has_changes() || before.as_ref() != Some(&observed.inputs))
+            {
                 self.content = key.file(host, &state.name);
             }
         }

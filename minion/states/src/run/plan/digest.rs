@@ -1,11 +1,13 @@
-//! Short hashes under a key of this minion. They go into returns and onto its disk, and what they cover may be secret.
+//! Short hashes under a key of this minion. They go into returns and onto its disk, and what they
+//! cover may be secret.
 
 use saltern_modules::Host;
 use saltern_wire::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Largest file of the host that is read for its digest, in bytes. Of a larger one, length and time of change will do.
+/// Largest file of the host that is read for its digest, in bytes. Of a larger one, length and time
+/// of change will do.
 const READ_BYTES_MAX: u64 = 1 << 20;
 
 /// 64 bits are enough: without the key, no collision can be searched for.
@@ -33,7 +35,12 @@ impl Key {
     pub(super) fn file(&self, host: &Host, path: &str) -> Option<Digest> {
         let found = host.metadata(path).ok()??;
         if found.len() > READ_BYTES_MAX {
-            return Some(self.bytes(format!("{} {}.{}", found.len(), found.mtime(), found.mtime_nsec())));
+            return Some(self.bytes(format!(
+                "{} {}.{}",
+                found.len(),
+                found.mtime(),
+                found.mtime_nsec()
+            )));
         }
         Some(self.bytes(host.read(path).ok()??))
     }

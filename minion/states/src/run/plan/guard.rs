@@ -1,7 +1,8 @@
 //! Holds a run to its plan.
 //!
-//! Before the first change the plan is made again, and its hashes are compared with those that the operator saw. That finds what has
-//! moved meanwhile. Each state then looks once more right before it acts, which finds what earlier states have brought about.
+//! Before the first change the plan is made again, and its hashes are compared with those that the
+//! operator saw. That finds what has moved meanwhile. Each state then looks once more right before
+//! it acts, which finds what earlier states have brought about.
 
 use super::digest::Digest;
 use super::{Observed, Observer, would_change};
@@ -12,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 const HOST_MOVED: &str = "the host has changed since the plan was made";
-const INPUTS_MOVED: &str =
-    "the state asks for something else than in the plan (grains, secrets, mine or a template's result)";
+const INPUTS_MOVED: &str = "the state asks for something else than in the plan (grains, secrets, \
+                            mine or a template's result)";
 const UNFORESEEN: &str = "the plan shows no change here, and now there would be one";
 
 /// What a plan says of one state.
@@ -47,14 +48,23 @@ impl Hash {
 
 impl fmt::Display for Hash {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        [self.run, self.state, self.wanted, self.found].iter().try_for_each(|part| write!(out, "{part:016x}"))
+        [self.run, self.state, self.wanted, self.found]
+            .iter()
+            .try_for_each(|part| write!(out, "{part:016x}"))
     }
 }
 
 impl Guard {
-    /// Compares a plan with the same look, made now. `run` is the digest of the states that both have.
-    pub(super) fn new(planned: &[Hash], run: Digest, observer: &Observer<'_>, looked: &[Finished]) -> Self {
-        let planned: BTreeMap<Digest, &Hash> = planned.iter().map(|hash| (hash.state, hash)).collect();
+    /// Compares a plan with the same look, made now. `run` is the digest of the states that both
+    /// have.
+    pub(super) fn new(
+        planned: &[Hash],
+        run: Digest,
+        observer: &Observer<'_>,
+        looked: &[Finished],
+    ) -> Self {
+        let planned: BTreeMap<Digest, &Hash> =
+            planned.iter().map(|hash| (hash.state, hash)).collect();
         let verdict = |finished: &Finished| {
             let now = observer.hash(run, finished);
             match planned.get(&now.state) {
@@ -66,11 +76,19 @@ impl Guard {
                 Some(_) | None => Err(UNFORESEEN),
             }
         };
-        Self { verdicts: looked.iter().map(|it| (it.state.tag(), verdict(it))).collect(), ..Self::default() }
+        Self {
+            verdicts: looked.iter().map(|it| (it.state.tag(), verdict(it))).collect(),
+            ..Self::default()
+        }
     }
 
     /// The result of a call that must not act, given its look of this moment; `None` if it may.
-    pub(super) fn intercept(&mut self, call: &StateCall, look: StateResult, now: &Observed) -> Option<StateResult> {
+    pub(super) fn intercept(
+        &mut self,
+        call: &StateCall,
+        look: StateResult,
+        now: &Observed,
+    ) -> Option<StateResult> {
         if !would_change(&look) {
             return Some(look);
         }
@@ -80,7 +98,9 @@ impl Guard {
             Some(Err(reason)) => reason,
             Some(Ok(before)) if !before.inputs.agree(&now.inputs) => INPUTS_MOVED,
             Some(Ok(before))
-                if before.overwritten.is_some() && before.overwritten != now.overwritten && !is_touched =>
+                if before.overwritten.is_some()
+                    && before.overwritten != now.overwritten
+                    && !is_touched =>
             {
                 HOST_MOVED
             }

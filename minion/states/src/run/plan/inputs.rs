@@ -1,4 +1,5 @@
-//! What a state asks for: its arguments, and all that its function gets from the tree and the pillar.
+//! What a state asks for: its arguments, and all that its function gets from the tree and the
+//! pillar.
 
 use super::digest::{Digest, Key};
 use saltern_modules::{FunctionError, Invocation, Outcomes, Template, Tree, TreeEntry};
@@ -29,18 +30,22 @@ pub(in crate::run) struct RecordingTree {
 impl Inputs {
     /// Those of a state whose function was not called.
     pub(super) fn declared(key: &Key, state: &State) -> Self {
-        let chunk = state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
+        let chunk =
+            state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
         Self::of_arguments(key, &chunk)
     }
 
     /// Where a state stands, and what it waits for, is no part of what it asks for.
     pub(super) fn of_arguments(key: &Key, arguments: &Map) -> Self {
-        let matters = |name: &str| !name.starts_with("__") && name != "order" && !is_requisite(name);
-        let sorted: BTreeMap<&String, &Value> = arguments.iter().filter(|(name, _)| matters(name)).collect();
+        let matters =
+            |name: &str| !name.starts_with("__") && name != "order" && !is_requisite(name);
+        let sorted: BTreeMap<&String, &Value> =
+            arguments.iter().filter(|(name, _)| matters(name)).collect();
         Self([key.bytes(serde_json::to_vec(&sorted).unwrap_or_default())].into())
     }
 
-    /// Whether both ask for the same. One may have read less: a look reads no source for a file that it must not replace.
+    /// Whether both ask for the same. One may have read less: a look reads no source for a file
+    /// that it must not replace.
     pub(super) fn agree(&self, other: &Self) -> bool {
         self.0.is_subset(&other.0) || other.0.is_subset(&self.0)
     }
@@ -56,7 +61,9 @@ impl RecordingTree {
         self.answers.replace(Some(BTreeMap::new()));
         let result = function();
         let answers = self.answers.take().unwrap_or_default();
-        inputs.0.extend(answers.iter().map(|(question, answer)| self.key.bytes(format!("{question} {answer}"))));
+        inputs.0.extend(
+            answers.iter().map(|(question, answer)| self.key.bytes(format!("{question} {answer}"))),
+        );
         result
     }
 
@@ -71,23 +78,35 @@ impl RecordingTree {
         if self.is_cached {
             return Some(file.file_name()?.display().to_string());
         }
-        Some(blake3::Hasher::new().update_reader(File::open(file).ok()?).ok()?.finalize().to_string())
+        Some(
+            blake3::Hasher::new()
+                .update_reader(File::open(file).ok()?)
+                .ok()?
+                .finalize()
+                .to_string(),
+        )
     }
 }
 
 impl Tree for RecordingTree {
     fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
         let file = self.tree.file(saltenv, path)?;
-        self.note(format!("file {path}"), || file.as_ref().and_then(|file| self.content_id(file)).unwrap_or_default());
+        self.note(format!("file {path}"), || {
+            file.as_ref().and_then(|file| self.content_id(file)).unwrap_or_default()
+        });
         Ok(file)
     }
 
     fn mode(&self, saltenv: &str, path: &str) -> Result<Option<u32>, FunctionError> {
-        self.tree.mode(saltenv, path).inspect(|mode| self.note(format!("mode {path}"), || format!("{mode:?}")))
+        self.tree
+            .mode(saltenv, path)
+            .inspect(|mode| self.note(format!("mode {path}"), || format!("{mode:?}")))
     }
 
     fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
-        self.tree.list(saltenv, dir).inspect(|all| self.note(format!("list {dir}"), || format!("{all:?}")))
+        self.tree
+            .list(saltenv, dir)
+            .inspect(|all| self.note(format!("list {dir}"), || format!("{all:?}")))
     }
 
     /// Only the rendered text counts, in place of the template and of all that it read.
@@ -95,13 +114,17 @@ impl Tree for RecordingTree {
         let answers = self.answers.take();
         let text = self.tree.render(template);
         self.answers.replace(answers);
-        text.inspect(|text| self.note(format!("file {}", template.path.unwrap_or_default()), || text.clone()))
+        text.inspect(|text| {
+            self.note(format!("file {}", template.path.unwrap_or_default()), || text.clone())
+        })
     }
 
     fn call(&self, call: &Invocation) -> Option<Outcomes> {
         let result = self.tree.call(call)?;
         if let (Ok(returned), "pillar.get") = (&result, call.function.as_str()) {
-            self.note(format!("pillar {}", Value::from(call.arguments.clone())), || returned.value.to_string());
+            self.note(format!("pillar {}", Value::from(call.arguments.clone())), || {
+                returned.value.to_string()
+            });
         }
         Some(result)
     }

@@ -70,8 +70,13 @@ impl TryFrom<Map> for Check {
             (_, Value::Null) => json!({}),
             (_, argument) => json!({"args": [argument]}),
         };
-        let within = fields.as_object_mut().and_then(|fields| fields.shift_remove("within")).unwrap_or(json!("0s"));
-        let span = within.as_str().and_then(|text| text.parse::<jiff::SignedDuration>().ok()?.try_into().ok());
+        let within = fields
+            .as_object_mut()
+            .and_then(|fields| fields.shift_remove("within"))
+            .unwrap_or(json!("0s"));
+        let span = within
+            .as_str()
+            .and_then(|text| text.parse::<jiff::SignedDuration>().ok()?.try_into().ok());
         let probe = match name.as_str() {
             "port.open" => Probe::Port(read(&name, fields)?),
             "http.get" => Probe::Http(read(&name, fields)?),
@@ -79,7 +84,8 @@ impl TryFrom<Map> for Check {
         };
         Ok(Self {
             probe,
-            within: span.ok_or_else(|| format!("{name}: within {within} is no span of time, such as 5s"))?,
+            within: span
+                .ok_or_else(|| format!("{name}: within {within} is no span of time, such as 5s"))?,
         })
     }
 }
@@ -92,7 +98,9 @@ impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.probe {
             Probe::Port(Port { port, .. }) => write!(f, "port.open {port}"),
-            Probe::Http(Http { url, .. }) => write!(f, "http.get {}", modules::host::without_password(url)),
+            Probe::Http(Http { url, .. }) => {
+                write!(f, "http.get {}", modules::host::without_password(url))
+            }
             Probe::Function(name, Function { args, .. }) => {
                 f.write_str(name)?;
                 args.iter().try_for_each(|argument| write!(f, " {}", text(argument)))
@@ -113,7 +121,10 @@ impl Check {
                 Probe::Function(name, function) => function.call(name, host),
             };
             // As a change, so that the next try reads the host anew.
-            if result.is_ok() || clock.monotonic() >= deadline || host.change(|| host.sleep(PAUSE)).is_err() {
+            if result.is_ok()
+                || clock.monotonic() >= deadline
+                || host.change(|| host.sleep(PAUSE)).is_err()
+            {
                 return result;
             }
         }
@@ -132,10 +143,26 @@ impl Port {
 
 impl Http {
     fn get(&self, host: &HostMut) -> Result<(), String> {
-        let curl =
-            Program::new("curl").args(["-q", "-gsS", "--proto", "=http,https", "--noproxy", "localhost,127.0.0.1,::1"]);
-        let curl = curl.args(["-m", &PATIENCE.as_secs().to_string(), "-w", "\n%{http_code}", "--url", &self.url]);
-        let printed = host.query(&curl).and_then(|ran| ran.checked()).map_err(|failure| failure.to_string())?;
+        let curl = Program::new("curl").args([
+            "-q",
+            "-gsS",
+            "--proto",
+            "=http,https",
+            "--noproxy",
+            "localhost,127.0.0.1,::1",
+        ]);
+        let curl = curl.args([
+            "-m",
+            &PATIENCE.as_secs().to_string(),
+            "-w",
+            "\n%{http_code}",
+            "--url",
+            &self.url,
+        ]);
+        let printed = host
+            .query(&curl)
+            .and_then(|ran| ran.checked())
+            .map_err(|failure| failure.to_string())?;
         let (body, status) = printed.rsplit_once('\n').unwrap_or(("", &printed));
         if status.parse() != Ok(self.status.unwrap_or(200)) {
             return Err(format!("the status is {status}"));
@@ -145,9 +172,14 @@ impl Http {
 }
 
 impl Function {
-    /// Without `equals` and `contains`, a command has to succeed, and any other function to return something true.
+    /// Without `equals` and `contains`, a command has to succeed, and any other function to return
+    /// something true.
     fn call(&self, name: &str, host: &HostMut) -> Result<(), String> {
-        let call = Invocation { function: name.into(), arguments: self.args.clone(), keywords: self.kwargs.clone() };
+        let call = Invocation {
+            function: name.into(),
+            arguments: self.args.clone(),
+            keywords: self.kwargs.clone(),
+        };
         let returned = modules::call(host, &call).map_err(|failure| failure.to_string())?;
         let holds = match &self.equals {
             // A command prints text, where YAML reads a number.
@@ -157,14 +189,20 @@ impl Function {
             None => returned.retcode == 0 && from_json(&returned.value, false).is_true(),
         };
         if !holds {
-            return Err(format!("it returned '{}' with retcode {}", text(&returned.value), returned.retcode));
+            return Err(format!(
+                "it returned '{}' with retcode {}",
+                text(&returned.value),
+                returned.retcode
+            ));
         }
         contains(&text(&returned.value), self.contains.as_deref())
     }
 }
 
 fn contains(text: &str, wanted: Option<&str>) -> Result<(), String> {
-    wanted.filter(|wanted| !text.contains(wanted)).map_or(Ok(()), |wanted| Err(format!("the answer lacks {wanted:?}")))
+    wanted
+        .filter(|wanted| !text.contains(wanted))
+        .map_or(Ok(()), |wanted| Err(format!("the answer lacks {wanted:?}")))
 }
 
 fn text(value: &Value) -> String {

@@ -1,6 +1,8 @@
-//! Tests beside states: `nginx/init.test.yaml` says what `nginx/init.sls` renders to, and what holds after it was applied.
+//! Tests beside states: `nginx/init.test.yaml` says what `nginx/init.sls` renders to, and what
+//! holds after it was applied.
 //!
-//! **Invariants.** A file that expects nothing, or has a key that is not known, fails. What is not tried is reported as such.
+//! **Invariants.** A file that expects nothing, or has a key that is not known, fails. What is not
+//! tried is reported as such.
 
 mod checks;
 mod on_host;
@@ -90,9 +92,17 @@ impl StateTest {
     }
 
     /// Runs it. Only with `on_host` is anything applied or checked.
-    pub fn run(&self, mut context: Context, mut settings: StateSettings, site: Site, on_host: bool) -> Vec<TestCase> {
+    pub fn run(
+        &self,
+        mut context: Context,
+        mut settings: StateSettings,
+        site: Site,
+        on_host: bool,
+    ) -> Vec<TestCase> {
         context.id = self.given.id.clone().unwrap_or(context.id);
-        settings.salt.grains.extend(self.given.grains.clone().into_iter().chain([("id".into(), json!(context.id))]));
+        settings.salt.grains.extend(
+            self.given.grains.clone().into_iter().chain([("id".into(), json!(context.id))]),
+        );
         Arc::make_mut(&mut context.grains).extend(settings.salt.grains.clone());
         let apply = Invocation {
             function: "state.sls".into(),
@@ -103,9 +113,17 @@ impl StateTest {
         // Each step has an engine of its own, as each real run has.
         let engine = || {
             let hold = |stopper| stoppers.borrow_mut().push(stopper);
-            let engine = Engine::with_tree_grains(context.clone(), settings.clone(), site.clone(), &apply, hold);
+            let engine = Engine::with_tree_grains(
+                context.clone(),
+                settings.clone(),
+                site.clone(),
+                &apply,
+                hold,
+            );
             engine
-                .inspect(|engine| drop(engine.sources.given_pillar.replace(self.given.pillar.clone())))
+                .inspect(|engine| {
+                    drop(engine.sources.given_pillar.replace(self.given.pillar.clone()))
+                })
                 .map_err(|cause| cause.to_string())
         };
         let mut cases = match engine().and_then(|engine| engine.compile(&sls_of(&self.path))) {
@@ -113,7 +131,8 @@ impl StateTest {
             Err(cause) => return vec![case(&self.path, "renders", Err(cause))],
         };
         let mut step = |name: String, work: &dyn Fn(&Engine) -> Result<(), String>| {
-            let skipped = TestCase { result: None, ..case(&self.path, &name, Err("it needs a host".into())) };
+            let skipped =
+                TestCase { result: None, ..case(&self.path, &name, Err("it needs a host".into())) };
             cases.push(if on_host {
                 case(&self.path, name, engine().and_then(|engine| work(&engine)))
             } else {
@@ -123,28 +142,38 @@ impl StateTest {
         if let Some(Apply { twice }) = &self.apply {
             step("applies".into(), &|engine| complaints(engine.call(&apply), false));
             if let Some(Twice::Clean) = twice {
-                step("a second run changes nothing".into(), &|engine| complaints(engine.call(&apply), true));
+                step("a second run changes nothing".into(), &|engine| {
+                    complaints(engine.call(&apply), true)
+                });
             }
         }
-        self.check.iter().for_each(|check| step(check.to_string(), &|engine| check.run(&engine.host)));
+        self.check
+            .iter()
+            .for_each(|check| step(check.to_string(), &|engine| check.run(&engine.host)));
         cases
     }
 
     fn rendered(&self, low: &Low) -> Vec<TestCase> {
         let mut cases = vec![case(&self.path, "renders", Ok(()))];
         let Some(Render { has, lacks, count }) = &self.render else { return cases };
-        let find = |wanted: &String| low.states().find(|state| state.id == *wanted || state.name == *wanted);
+        let find = |wanted: &String| {
+            low.states().find(|state| state.id == *wanted || state.name == *wanted)
+        };
         for wanted in has {
-            let result = find(wanted).map(drop).ok_or_else(|| "no state has this ID or name".into());
+            let result =
+                find(wanted).map(drop).ok_or_else(|| "no state has this ID or name".into());
             cases.push(case(&self.path, format!("has {wanted}"), result));
         }
         for unwanted in lacks {
-            let result = find(unwanted).map_or(Ok(()), |state| Err(format!("{} declares it", state.place)));
+            let result =
+                find(unwanted).map_or(Ok(()), |state| Err(format!("{} declares it", state.place)));
             cases.push(case(&self.path, format!("lacks {unwanted}"), result));
         }
         let found = low.states().count();
         let counted = |count| if count == found { Ok(()) } else { Err(format!("it has {found}")) };
-        cases.extend(count.map(|count| case(&self.path, format!("has {count} states"), counted(count))));
+        cases.extend(
+            count.map(|count| case(&self.path, format!("has {count} states"), counted(count))),
+        );
         cases
     }
 }
@@ -154,7 +183,9 @@ impl Engine {
     pub fn test_files(&self, environment: &str) -> std::io::Result<Vec<String>> {
         let paths = self.sources.files().list(environment)?;
         let has_sls = |stem: &str| paths.contains(&format!("{stem}.sls"));
-        let is_test = |path: &&String| path.ends_with(ENDING) || path.strip_suffix(WRONG_ENDING).is_some_and(has_sls);
+        let is_test = |path: &&String| {
+            path.ends_with(ENDING) || path.strip_suffix(WRONG_ENDING).is_some_and(has_sls)
+        };
         Ok(paths.iter().filter(is_test).cloned().collect())
     }
 
@@ -177,16 +208,22 @@ impl Engine {
         }
         let test: Option<StateTest> = serde_json::from_value(data).map_err(Error::other)?;
         let test = test.filter(|test| test.render.is_some() || test.needs_host());
-        let test = test.ok_or_else(|| Error::other("it expects nothing: give it render, apply or check"))?;
+        let test =
+            test.ok_or_else(|| Error::other("it expects nothing: give it render, apply or check"))?;
         Ok(StateTest { path: path.into(), ..test })
     }
 
     /// The states of an SLS, if a run of it would start.
     fn compile(&self, sls: &str) -> Result<Low, String> {
         let renderer = self.renderer().map_err(|failure| failure.to_string())?;
-        let wanted = Wanted { environment: self.sources.environment(), sls: sls.into(), ..Wanted::default() };
-        let low =
-            High::gather(&renderer, &[wanted]).and_then(High::compile).and_then(|low| self.check(&low).map(|()| low));
+        let wanted = Wanted {
+            environment: self.sources.environment(),
+            sls: sls.into(),
+            ..Wanted::default()
+        };
+        let low = High::gather(&renderer, &[wanted])
+            .and_then(High::compile)
+            .and_then(|low| self.check(&low).map(|()| low));
         low.map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
     }
 }
@@ -195,9 +232,12 @@ impl Engine {
 fn complaints(returned: Outcomes, clean: bool) -> Result<(), String> {
     let value = returned.map_err(|failure| failure.to_string())?.value;
     let states = value.as_object().ok_or_else(|| value.to_string())?.values();
-    let wrong = states.filter(|state| state["result"] != true || (clean && state["changes"] != json!({})));
+    let wrong =
+        states.filter(|state| state["result"] != true || (clean && state["changes"] != json!({})));
     let line = |state: &Value| {
-        ["__source__", "__id__", "comment"].map(|key| state[key].as_str().unwrap_or_default()).join(": ")
+        ["__source__", "__id__", "comment"]
+            .map(|key| state[key].as_str().unwrap_or_default())
+            .join(": ")
     };
     let lines: Vec<String> = wrong.map(line).collect();
     if lines.is_empty() { Ok(()) } else { Err(lines.join("\n")) }

@@ -30,7 +30,9 @@ impl ForecastPage {
         let (verdict, color) = match forecast.write_gap_ms {
             None => ("NO: writes would stop".to_owned(), BAD),
             Some((0, 0)) => ("yes: no pause in writes".to_owned(), TEXT),
-            Some((from, to)) => (format!("yes: no writes for {} to {} s", seconds(from), seconds(to)), TEXT),
+            Some((from, to)) => {
+                (format!("yes: no writes for {} to {} s", seconds(from), seconds(to)), TEXT)
+            }
         };
         format!(
             "{}: {lost}\n{}: {}\n",
@@ -57,15 +59,19 @@ fn leads(outlook: &Outlook) -> String {
         (Some(leader), _) => leader.clone(),
         (None, []) => "none".into(),
         (None, several) => {
-            let names: Vec<&str> = several.iter().map(|candidate| candidate.name.as_str()).collect();
+            let names: Vec<&str> =
+                several.iter().map(|candidate| candidate.name.as_str()).collect();
             format!("one of {}", names.join(", "))
         }
     }
 }
 
 fn facts(outlook: &Outlook) -> Value {
-    let commits: Map =
-        outlook.candidates.iter().map(|candidate| (candidate.name.clone(), commit(candidate).into())).collect();
+    let commits: Map = outlook
+        .candidates
+        .iter()
+        .map(|candidate| (candidate.name.clone(), commit(candidate).into()))
+        .collect();
     json!({
         "quorum": outlook.quorum,
         "failure tolerance": outlook.failure_tolerance,
@@ -100,7 +106,8 @@ impl Page for ForecastPage {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["", "QUORUM", "TOLERANCE", "LEADER", "MAY LEAD", "REGION", "COMMIT"]);
+        let mut table =
+            Table::new(&["", "QUORUM", "TOLERANCE", "LEADER", "MAY LEAD", "REGION", "COMMIT"]);
         table.lead(style::plain(&self.lead()).lines());
         for (when, outlook) in [("before", &self.0.before), ("after", &self.0.after)] {
             let quorum = if outlook.quorum { "yes" } else { "NO" };
@@ -125,8 +132,11 @@ mod tests {
     use crate::output::{Format, text};
 
     fn told() -> ForecastPage {
-        let candidate =
-            |name: &str, region: &str, us| Candidate { name: name.into(), region: region.into(), commit_us: Some(us) };
+        let candidate = |name: &str, region: &str, us| Candidate {
+            name: name.into(),
+            region: region.into(),
+            commit_us: Some(us),
+        };
         let before = Outlook {
             quorum: true,
             failure_tolerance: 1,
@@ -155,7 +165,10 @@ mod tests {
     #[test]
     fn the_verdict_comes_first_and_the_reasons_after_it() {
         let nested = style::plain(&text(&told(), Format::Nested));
-        assert!(nested.starts_with("lost: m1\ngoes on: yes: no writes for 4.9 to 5.9 s\nbefore:\n"), "{nested}");
+        assert!(
+            nested.starts_with("lost: m1\ngoes on: yes: no writes for 4.9 to 5.9 s\nbefore:\n"),
+            "{nested}"
+        );
         assert!(nested.contains("one of m2, m3") && nested.contains("80.4 ms"), "{nested}");
         let expect = "\
 lost: m1
@@ -171,7 +184,8 @@ after   yes     0          one of m2, m3  m3        ap      220.0 ms
     #[test]
     fn the_end_of_writes_is_said_plainly() {
         let mut forecast = told();
-        forecast.0.after = Outlook { quorum: false, failure_tolerance: 0, leader: None, candidates: vec![] };
+        forecast.0.after =
+            Outlook { quorum: false, failure_tolerance: 0, leader: None, candidates: vec![] };
         forecast.0.write_gap_ms = None;
         let nested = style::plain(&text(&forecast, Format::Nested));
         assert!(nested.contains("goes on: NO: writes would stop"), "{nested}");

@@ -7,13 +7,19 @@ use saltern_wire::Value;
 use saltern_wire::api::member::{TransferAnswer, TransferRequest};
 
 /// Asks the leader to hand over to `to`, or to whom it chooses.
-pub(super) async fn run(to: Option<String>, yes: bool, session: &mut Session) -> Result<u8, CliError> {
+pub(super) async fn run(
+    to: Option<String>,
+    yes: bool,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let mut request = TransferRequest { to, dry_run: true };
     if !yes {
         let planned: TransferAnswer = ask(&request, session).await?;
         if planned.from != planned.to {
-            let question =
-                format!("{} leads and will hand over to {}; writes wait for a moment.", planned.from, planned.to);
+            let question = format!(
+                "{} leads and will hand over to {}; writes wait for a moment.",
+                planned.from, planned.to
+            );
             session.confirm(&question)?;
         }
     }
@@ -47,7 +53,12 @@ impl Page for Transfer {
     fn table(&self) -> Table {
         let mut table = Table::new(&["FROM", "TO", "CHANGED", "TOOK"]);
         let changed = if self.0.changed { "yes" } else { "no" };
-        table.row([self.0.from.clone(), self.0.to.clone(), changed.into(), format!("{} ms", self.0.took_ms)]);
+        table.row([
+            self.0.from.clone(),
+            self.0.to.clone(),
+            changed.into(),
+            format!("{} ms", self.0.took_ms),
+        ]);
         table
     }
 }

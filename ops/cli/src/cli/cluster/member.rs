@@ -1,7 +1,9 @@
-//! `saltern cluster promote|demote|remove|drain|undrain`: the plan first, then the question, then the change.
+//! `saltern cluster promote|demote|remove|drain|undrain`: the plan first, then the question, then
+//! the change.
 //!
-//! A master works the plan out and refuses by it; this shows it. Between the plan and the change another operator may change the
-//! masters: then nothing is done, and the message says so. Every verb can be repeated: what is so already is left alone.
+//! A master works the plan out and refuses by it; this shows it. Between the plan and the change
+//! another operator may change the masters: then nothing is done, and the message says so. Every
+//! verb can be repeated: what is so already is left alone.
 
 use super::{CliError, Session};
 use crate::output::Page;
@@ -20,7 +22,8 @@ const PATH: &str = "/v1/cluster/members";
 /// Pause between two looks at a change that is under way.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Looks before it is left to itself: ten minutes, in which a learner catches up and the largest master drains.
+/// Looks before it is left to itself: ten minutes, in which a learner catches up and the largest
+/// master drains.
 const LOOKS_MAX: u32 = 1_200;
 
 /// Times that a change is asked for while its plan stays the same.
@@ -59,14 +62,16 @@ pub(super) async fn remove(
     };
     let master = ask(&request, session).await?.plan.master;
     if master.0 == 0 {
-        let remedy = "ask `saltern audit --via NUMBER --since SPAN` for what came in by one that is gone";
+        let remedy =
+            "ask `saltern audit --via NUMBER --since SPAN` for what came in by one that is gone";
         return Err(CliError::Usage(format!("there is no master {}: {remedy}", arguments.master)));
     }
     let (change, code) = carry_out(MemberChange::Remove, arguments, session).await?;
     session.screen.note(&change.outcome())?;
-    session
-        .screen
-        .note(&format!("What came in by {} (master {master}), newest first, without jobs:", arguments.master))?;
+    session.screen.note(&format!(
+        "What came in by {} (master {master}), newest first, without jobs:",
+        arguments.master
+    ))?;
     crate::cli::audit::show_via(master, since, session).await?;
     Ok(code)
 }
@@ -82,13 +87,19 @@ pub(super) async fn run(
     Ok(code)
 }
 
-/// Shows the plan, asks, makes the change and waits until the group has followed; how that went, with the exit code.
+/// Shows the plan, asks, makes the change and waits until the group has followed; how that went,
+/// with the exit code.
 async fn carry_out(
     change: MemberChange,
     arguments: &MemberArguments,
     session: &mut Session,
 ) -> Result<(Change, u8), CliError> {
-    let mut request = MemberRequest { change, master: arguments.master.clone(), master_list: None, dry_run: true };
+    let mut request = MemberRequest {
+        change,
+        master: arguments.master.clone(),
+        master_list: None,
+        dry_run: true,
+    };
     let planned = ask(&request, session).await?;
     if arguments.dry_run {
         let refused = planned.plan.refused.is_some();
@@ -103,7 +114,8 @@ async fn carry_out(
         session.screen.note(text_of(plan).trim_end())?;
         session.confirm(&format!("{change} {}:", plan.name))?;
     }
-    // One that is refused is asked for all the same: the master's own words, with their exit code, are the answer.
+    // One that is refused is asked for all the same: the master's own words, with their exit code,
+    // are the answer.
     let mut answer = make(&mut request, plan, session).await?;
     let first = answer.plan.clone();
     let mut told = None;
@@ -112,7 +124,10 @@ async fn carry_out(
         looks += 1;
         if answer.waits_for != told {
             told.clone_from(&answer.waits_for);
-            session.screen.note(&format!("under way: {}", told.as_deref().unwrap_or("the group has to follow")))?;
+            session.screen.note(&format!(
+                "under way: {}",
+                told.as_deref().unwrap_or("the group has to follow")
+            ))?;
         }
         tokio::time::sleep(LOOK_EVERY).await;
         request.dry_run = true;
@@ -123,9 +138,14 @@ async fn carry_out(
     Ok((Change { answer, dry_run: false }, code))
 }
 
-/// Makes the change that `plan` describes. If the masters changed meanwhile and the plan is still the same to the letter (one that
-/// joined was activated, perhaps), what the operator confirmed is asked for again; a plan that is another one is not.
-async fn make(request: &mut MemberRequest, plan: &MemberPlan, session: &mut Session) -> Result<MemberAnswer, CliError> {
+/// Makes the change that `plan` describes. If the masters changed meanwhile and the plan is still
+/// the same to the letter (one that joined was activated, perhaps), what the operator confirmed is
+/// asked for again; a plan that is another one is not.
+async fn make(
+    request: &mut MemberRequest,
+    plan: &MemberPlan,
+    session: &mut Session,
+) -> Result<MemberAnswer, CliError> {
     let mut master_list = plan.master_list;
     for left in (0..SAME_PLANS_MAX).rev() {
         (request.master_list, request.dry_run) = (Some(master_list), false);
@@ -134,7 +154,8 @@ async fn make(request: &mut MemberRequest, plan: &MemberPlan, session: &mut Sess
                 request.dry_run = true;
                 let again = ask(request, session).await?.plan;
                 master_list = again.master_list;
-                if again.refused.is_some() || again != (MemberPlan { master_list, ..plan.clone() }) {
+                if again.refused.is_some() || again != (MemberPlan { master_list, ..plan.clone() })
+                {
                     return Err(error);
                 }
             }
@@ -233,7 +254,10 @@ mod tests {
             master: MasterId(1),
             name: "m1".into(),
             master_list: (1, 7),
-            steps: vec!["m1 leads now: it hands leadership over first".into(), "m1 votes no more".into()],
+            steps: vec![
+                "m1 leads now: it hands leadership over first".into(),
+                "m1 votes no more".into(),
+            ],
             warnings: vec!["the cluster bears the loss of 0 more voters instead of 1".into()],
             refused: None,
             voters: (vec!["m1".into(), "m2".into(), "m3".into()], vec!["m2".into(), "m3".into()]),
@@ -243,7 +267,11 @@ mod tests {
 
     #[test]
     fn the_plan_says_what_will_be_done_and_what_the_cluster_bears_then() {
-        let answer = MemberAnswer { plan: plan(), complete: false, waits_for: Some("m1 still leads".into()) };
+        let answer = MemberAnswer {
+            plan: plan(),
+            complete: false,
+            waits_for: Some("m1 still leads".into()),
+        };
         let expect = "\
 demote m1:
   1. m1 leads now: it hands leadership over first
@@ -257,7 +285,12 @@ under way: m1 still leads
 
     #[test]
     fn a_refusal_says_why_and_nothing_else() {
-        let refused = MemberPlan { steps: Vec::new(), warnings: Vec::new(), refused: Some("no".into()), ..plan() };
+        let refused = MemberPlan {
+            steps: Vec::new(),
+            warnings: Vec::new(),
+            refused: Some("no".into()),
+            ..plan()
+        };
         let answer = MemberAnswer { plan: refused, complete: false, waits_for: None };
         let shown = plain(&text(&Change { answer, dry_run: true }, Format::Nested));
         assert_eq!(shown, "demote m1:\n  refused: no\nnothing was changed (--dry-run)\n");

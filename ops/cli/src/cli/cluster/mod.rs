@@ -19,10 +19,10 @@ pub enum ClusterCommand {
     /// Show quorum, failure tolerance and every master
     #[command(after_help = "Example:\n  saltern cluster status -o table")]
     Status,
-    /// Say what the loss of some masters would mean: quorum, leader, pause in writes, commit latency
-    #[command(
-        after_help = "Exit code 1 if writes would stop.\n\nExample:\n  saltern cluster forecast --lose region:eu -o table"
-    )]
+    /// Say what the loss of some masters would mean: quorum, leader, pause in writes, commit
+    /// latency
+    #[command(after_help = "Exit code 1 if writes would stop.\n\n\
+                            Example:\n  saltern cluster forecast --lose region:eu -o table")]
     Forecast {
         /// region:NAME, zone:NAME or a master's name; repeatable, and several with commas
         #[arg(long, value_name = "WHAT", value_delimiter = ',', required = true)]
@@ -31,7 +31,8 @@ pub enum ClusterCommand {
     /// Print a token with which a new master may join
     #[command(
         name = "join-token",
-        after_help = "Example:\n  ssh m1 saltern cluster join-token --ttl 10m | saltern-master join"
+        after_help = "Example:\n  ssh m1 saltern cluster join-token --ttl 10m | \
+                      saltern-master join"
     )]
     JoinToken {
         /// How long it is good for, at most 7d
@@ -48,26 +49,30 @@ pub enum ClusterCommand {
     #[command(after_help = "Example:\n  saltern cluster demote m3")]
     Demote(MemberArguments),
     /// Take a master out for ever; the others get a new state secret
-    #[command(
-        after_help = "Examples:\n  saltern cluster drain m3 && saltern cluster remove m3\n  saltern cluster remove m3 --since 7d   \
-                      # it was broken into: show what came in by it"
-    )]
+    #[command(after_help = "Examples:\n  saltern cluster drain m3 && \
+                      saltern cluster remove m3\n  saltern cluster remove m3 --since 7d   # it was \
+                      broken into: show what came in by it")]
     Remove {
         /// Whom, and how
         #[command(flatten)]
         member: MemberArguments,
-        /// Show which masters, tokens, decisions on keys and settings came in by it in this span of time before now
+        /// Show which masters, tokens, decisions on keys and settings came in by it in this span of
+        /// time before now
         #[arg(long, value_name = "SPAN", value_parser = parse_duration)]
         since: Option<Duration>,
     },
     /// Move a master's minions and its leadership to others; it stays a member
-    #[command(after_help = "Example:\n  saltern cluster drain m2   # then stop it, upgrade it, start it, undrain it")]
+    #[command(after_help = "Example:\n  saltern cluster drain m2   # then stop it, upgrade it, \
+                            start it, undrain it")]
     Drain(MemberArguments),
     /// Let a drained master take minions again
     #[command(after_help = "Example:\n  saltern cluster undrain m2 --yes")]
     Undrain(MemberArguments),
     /// Let another master lead
-    #[command(name = "transfer-leader", after_help = "Example:\n  saltern cluster transfer-leader m2 --yes")]
+    #[command(
+        name = "transfer-leader",
+        after_help = "Example:\n  saltern cluster transfer-leader m2 --yes"
+    )]
     TransferLeader {
         /// Who is to lead; without one the leader chooses
         #[arg(value_name = "MASTER")]
@@ -77,7 +82,10 @@ pub enum ClusterCommand {
         yes: bool,
     },
     /// Give every master a new state secret, without a pause
-    #[command(name = "rotate-secrets", after_help = "Example:\n  saltern cluster rotate-secrets --show")]
+    #[command(
+        name = "rotate-secrets",
+        after_help = "Example:\n  saltern cluster rotate-secrets --show"
+    )]
     RotateSecrets {
         /// Only show which one is in force, and who holds it
         #[arg(long)]
@@ -94,11 +102,19 @@ pub async fn run(command: ClusterCommand, session: &mut Session) -> Result<u8, C
         ClusterCommand::Status => status::run(session).await,
         ClusterCommand::Forecast { lose } => forecast::run(&lose, session).await,
         ClusterCommand::JoinToken { ttl, uses } => token::run(ttl, uses, session).await,
-        ClusterCommand::Promote(arguments) => member::run(MemberChange::Promote, &arguments, session).await,
-        ClusterCommand::Demote(arguments) => member::run(MemberChange::Demote, &arguments, session).await,
+        ClusterCommand::Promote(arguments) => {
+            member::run(MemberChange::Promote, &arguments, session).await
+        }
+        ClusterCommand::Demote(arguments) => {
+            member::run(MemberChange::Demote, &arguments, session).await
+        }
         ClusterCommand::Remove { member, since } => member::remove(&member, since, session).await,
-        ClusterCommand::Drain(arguments) => member::run(MemberChange::Drain, &arguments, session).await,
-        ClusterCommand::Undrain(arguments) => member::run(MemberChange::Undrain, &arguments, session).await,
+        ClusterCommand::Drain(arguments) => {
+            member::run(MemberChange::Drain, &arguments, session).await
+        }
+        ClusterCommand::Undrain(arguments) => {
+            member::run(MemberChange::Undrain, &arguments, session).await
+        }
         ClusterCommand::TransferLeader { to, yes } => lead::run(to, yes, session).await,
         ClusterCommand::RotateSecrets { show, yes } => secret::run(show, yes, session).await,
     }

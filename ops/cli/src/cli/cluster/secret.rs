@@ -15,8 +15,9 @@ pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<
         return Ok(0);
     }
     if !yes {
-        let question = "Every master gets a new state secret. Join tokens that were not used yet end, and every user signed in \
-                        to the page signs in again.";
+        let question = "Every master gets a new state secret. \
+                        Join tokens that were not used yet end, and every user signed in to the \
+                        page signs in again.";
         session.confirm(question)?;
     }
     let answer = session.client.post("/v1/cluster/rotate-secrets", &serde_json::json!({})).await?;
@@ -37,24 +38,42 @@ impl Page for Secrets {
         let SecretsView { epoch, wanted, holders, missing, wrong_dealers } = &self.0;
         let mut out = format!("state secret {epoch} is in force\n");
         if wanted > epoch {
-            out += &format!("state secret {wanted} is pending: the leader distributes it, look again in a moment\n");
+            out += &format!(
+                "state secret {wanted} is pending: the leader distributes it, \
+                 look again in a moment\n"
+            );
         }
         out += &format!("held by: {}\n", holders.join(", "));
         if !missing.is_empty() {
-            out += &format!("not known to be held by: {} (each asks for it once it is reached)\n", missing.join(", "));
+            out += &format!(
+                "not known to be held by: {} (each asks for it once it is reached)\n",
+                missing.join(", ")
+            );
         }
         for WrongDealer { dealer, witness } in wrong_dealers {
-            out +=
-                &format!("{dealer} dealt a wrong part of the CA's key, as {witness} reports: see `saltern doctor`\n");
+            out += &format!(
+                "{dealer} dealt a wrong part of the CA's key, as {witness} reports: \
+                 see `saltern doctor`\n"
+            );
         }
         out
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["MASTER", "HOLDS", "IN FORCE", "WANTED"]);
-        let rows = self.0.holders.iter().map(|name| (name, "yes")).chain(self.0.missing.iter().map(|name| (name, "?")));
+        let rows = self
+            .0
+            .holders
+            .iter()
+            .map(|name| (name, "yes"))
+            .chain(self.0.missing.iter().map(|name| (name, "?")));
         for (name, holds) in rows {
-            table.row([name.clone(), holds.into(), self.0.epoch.to_string(), self.0.wanted.to_string()]);
+            table.row([
+                name.clone(),
+                holds.into(),
+                self.0.epoch.to_string(),
+                self.0.wanted.to_string(),
+            ]);
         }
         table
     }

@@ -18,7 +18,8 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
     let master = answer.master.clone();
     let status: ClusterStatus = session.fresh(answer)?;
 
-    let mut warnings = Vec::from_iter(status.timing.as_ref().and_then(|timing| timing.latency_warning.clone()));
+    let mut warnings =
+        Vec::from_iter(status.timing.as_ref().and_then(|timing| timing.latency_warning.clone()));
     for warning in &status.warnings {
         warnings.push(format!("{}: {}; {}", warning.subject, warning.text, warning.remedy));
     }
@@ -136,13 +137,15 @@ impl Page for Status {
 
 /// Its program, with the newest feature level that it knows.
 fn version(member: &MemberStatus) -> String {
-    let level = member.level.map(|level| format!(" (knows feature level {level})")).unwrap_or_default();
+    let level =
+        member.level.map(|level| format!(" (knows feature level {level})")).unwrap_or_default();
     member.version.as_ref().map(|version| format!("{version}{level}")).unwrap_or_default()
 }
 
 /// The scheduled backups of the answering master.
 fn backup_of(backup: &BackupStatus) -> Value {
-    let age = backup.age_seconds.map_or_else(|| "there is none yet".to_owned(), |age| format!("{age} s"));
+    let age =
+        backup.age_seconds.map_or_else(|| "there is none yet".to_owned(), |age| format!("{age} s"));
     json!({
         "dir": backup.dir,
         "newest": backup.newest.as_deref().unwrap_or("none"),
@@ -156,8 +159,11 @@ fn backup_of(backup: &BackupStatus) -> Value {
 /// The group's timing, and who does not run with it (yet).
 fn profile(timing: &TimingStatus) -> String {
     let chosen = if timing.profile.fixed().is_none() { " (auto)" } else { "" };
-    let other =
-        if timing.mismatched_masters.is_empty() { String::new() } else { format!("; not yet on {}", timing.mismatched_masters.join(", ")) };
+    let other = if timing.mismatched_masters.is_empty() {
+        String::new()
+    } else {
+        format!("; not yet on {}", timing.mismatched_masters.join(", "))
+    };
     format!("{}{chosen}{other}", timing.timing)
 }
 
@@ -181,7 +187,8 @@ fn part_of(member: &MemberStatus) -> String {
     part
 }
 
-/// How far a master that does not vote yet is, in percent and entries; nothing to say once it lacks few.
+/// How far a master that does not vote yet is, in percent and entries; nothing to say once it lacks
+/// few.
 fn catching_up(member: &MemberStatus) -> Option<(u64, String)> {
     /// So few are sent within a moment.
     const FEW: u64 = 500;
@@ -208,7 +215,9 @@ fn facts_of(member: &MemberStatus) -> Value {
             "api": member.endpoints.api,
         });
     }
-    let slowest = member.round_trip.map_or_else(String::new, |way| format!(" (p99 {})", latency(way.p99_us, 2)));
+    let slowest = member
+        .round_trip
+        .map_or_else(String::new, |way| format!(" (p99 {})", latency(way.p99_us, 2)));
     let mut facts = json!({
         "role": part_of(member),
         "reachable": member.reachable,
@@ -250,7 +259,12 @@ mod tests {
             name: name.into(),
             role: if reachable { "leader" } else { "follower" }.into(),
             state: MasterState::Active,
-            endpoints: Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) },
+            endpoints: Endpoints {
+                fanout: at(4505),
+                session: at(4506),
+                mesh: at(4510),
+                api: at(4511),
+            },
             region: "eu".into(),
             zone: "a".into(),
             reachable,
@@ -298,14 +312,25 @@ mod tests {
     #[test]
     fn scheduled_backups_are_shown_with_their_age_and_their_failure() {
         let mut page = page();
-        let backup =
-            BackupStatus { dir: "/b".into(), newest: Some("x.archive".into()), kept: 2, ..BackupStatus::default() };
+        let backup = BackupStatus {
+            dir: "/b".into(),
+            newest: Some("x.archive".into()),
+            kept: 2,
+            ..BackupStatus::default()
+        };
         page.status.backup = Some(BackupStatus { age_seconds: Some(75), ..backup.clone() });
         let nested = style::plain(&text(&page, Format::Nested));
-        assert!(nested.contains("age:\n        75 s") && nested.contains("last attempt:\n        done"), "{nested}");
-        page.status.backup = Some(BackupStatus { failure: Some("the disk is full".into()), ..backup });
+        assert!(
+            nested.contains("age:\n        75 s") && nested.contains("last attempt:\n        done"),
+            "{nested}"
+        );
+        page.status.backup =
+            Some(BackupStatus { failure: Some("the disk is full".into()), ..backup });
         let nested = style::plain(&text(&page, Format::Nested));
-        assert!(nested.contains("there is none yet") && nested.contains("FAILED: the disk is full"), "{nested}");
+        assert!(
+            nested.contains("there is none yet") && nested.contains("FAILED: the disk is full"),
+            "{nested}"
+        );
     }
 
     #[test]
@@ -326,7 +351,9 @@ mod tests {
     fn quorum_and_tolerance_come_first() {
         let nested = style::plain(&text(&page(), Format::Nested));
         assert!(
-            nested.starts_with("quorum: NO\nfailure tolerance: 0\nleader:\n    none known\nterm:\n    7\n"),
+            nested.starts_with(
+                "quorum: NO\nfailure tolerance: 0\nleader:\n    none known\nterm:\n    7\n"
+            ),
             "{nested}"
         );
         let order = [
@@ -339,12 +366,18 @@ mod tests {
             "    m2:",
             "not known",
         ];
-        let at: Vec<usize> =
-            order.iter().map(|part| nested.find(part).unwrap_or_else(|| panic!("{part}: {nested}"))).collect();
+        let at: Vec<usize> = order
+            .iter()
+            .map(|part| nested.find(part).unwrap_or_else(|| panic!("{part}: {nested}")))
+            .collect();
         assert!(at.is_sorted(), "{nested}");
 
         assert!(nested.contains("8 connected (1/2 masters), 8 accepted"), "{nested}");
-        assert!(nested.contains("geo (auto); not yet on m2") && nested.contains("1.23 ms (p99 9.87 ms)"), "{nested}");
+        assert!(
+            nested.contains("geo (auto); not yet on m2")
+                && nested.contains("1.23 ms (p99 9.87 ms)"),
+            "{nested}"
+        );
         let expect = "\
 quorum: NO
 failure tolerance: 0

@@ -17,7 +17,8 @@ pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Resu
     session.screen.show(&Token(token))?;
     if session.screen.format() == Format::Nested {
         session.screen.note(&format!(
-            "On the new machine: saltern-master join, which asks for it. Good until {expires} for {uses} master{}, shown once.",
+            "On the new machine: saltern-master join, which asks for it. \
+             Good until {expires} for {uses} master{}, shown once.",
             if uses == 1 { "" } else { "s" }
         ))?;
     }

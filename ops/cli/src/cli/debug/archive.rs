@@ -43,7 +43,11 @@ mod tests {
 
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         for (name, content) in files {
-            assert_eq!(std::fs::read(dir.path().join(&name)).expect("extracted"), content, "{name}");
+            assert_eq!(
+                std::fs::read(dir.path().join(&name)).expect("extracted"),
+                content,
+                "{name}"
+            );
         }
     }
 }

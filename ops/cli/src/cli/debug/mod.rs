@@ -5,8 +5,9 @@
 //!   this machine ─ doctor · which variables are set ──────────┴─▶ redact ─▶ tar, mode 0600
 //! ```
 //!
-//! **Invariants.** Arguments, returns, grains and mine values never come in: they are the operator's own. Everything else goes
-//! through [`redact`], whatever it is. What could not be asked is in the archive as the reason why.
+//! **Invariants.** Arguments, returns, grains and mine values never come in: they are the
+//! operator's own. Everything else goes through [`redact`], whatever it is. What could not be asked
+//! is in the archive as the reason why.
 
 mod archive;
 mod redact;
@@ -29,7 +30,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Longest metrics or readiness that are taken, in bytes: a master with everything counted writes a few hundred KiB.
+/// Longest metrics or readiness that are taken, in bytes: a master with everything counted writes a
+/// few hundred KiB.
 const TEXT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// How long a text may take.
@@ -41,8 +43,11 @@ const JOBS: &str = "200";
 /// Verbs over what helps others to help.
 #[derive(Debug, clap::Subcommand)]
 pub enum DebugCommand {
-    /// Write status, settings, metrics, members and findings of doctor into one archive, without secrets
-    #[command(after_help = "Example:\n  saltern debug bundle /tmp/bundle.tar && tar tf /tmp/bundle.tar")]
+    /// Write status, settings, metrics, members and findings of doctor into one archive, without
+    /// secrets
+    #[command(
+        after_help = "Example:\n  saltern debug bundle /tmp/bundle.tar && tar tf /tmp/bundle.tar"
+    )]
     Bundle {
         /// The archive; must not exist yet [default: saltern-debug-TIME.tar here]
         file: Option<PathBuf>,
@@ -73,7 +78,10 @@ pub async fn run(
     ask(&mut client, screen, &mut parts).await?;
     let arguments = DoctorArguments::at(data_dir);
     let found = doctor::examine(&arguments, global, entropy, screen).await;
-    parts.push(("doctor.json", found.map(|found| document(&found)).map_err(|error| error.to_string())));
+    parts.push((
+        "doctor.json",
+        found.map(|found| document(&found)).map_err(|error| error.to_string()),
+    ));
 
     let mut files = Vec::new();
     for (name, part) in &parts {
@@ -87,8 +95,9 @@ pub async fn run(
     files.push(("logs.txt".to_owned(), LOGS.as_bytes().to_vec()));
 
     let bytes = archive::pack(&files, now / 1_000_000).map_err(CliError::Output)?;
-    write(&file, &bytes)
-        .map_err(|error| CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", file.display()))))?;
+    write(&file, &bytes).map_err(|error| {
+        CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", file.display())))
+    })?;
 
     let parts = files.into_iter().map(|(name, _)| name).collect();
     screen.show(&Bundled { file, bytes: bytes.len(), parts })?;
@@ -97,15 +106,16 @@ pub async fn run(
 
 /// What to fetch besides: logs may hold what the operator ran, so they are left to the operator.
 const LOGS: &str = "Logs are not part of this archive. Look through them before you add them:\n\n\
-    journalctl -u saltern-master --since -2h -o short-iso-precise > master.log\n\
-    journalctl -u saltern-minion --since -2h -o short-iso-precise > minion.log\n";
+                    journalctl -u saltern-master --since -2h -o short-iso-precise > master.log\n\
+                    journalctl -u saltern-minion --since -2h -o short-iso-precise > minion.log\n";
 
 type Part = Result<Value, String>;
 
 /// This program, and which variables steer it: names only.
 fn about(now: u64) -> Part {
     let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let mut variables: Vec<String> = variables.filter(|name| name.starts_with("SALTERN_")).collect();
+    let mut variables: Vec<String> =
+        variables.filter(|name| name.starts_with("SALTERN_")).collect();
     variables.sort();
     Ok(json!({
         "version": env!("CARGO_PKG_VERSION"), "time": LogicalTime::from_unix_micros(now).to_string(),
@@ -114,18 +124,31 @@ fn about(now: u64) -> Part {
 }
 
 /// Asks the masters.
-async fn ask(client: &mut Client, screen: &mut Screen, parts: &mut Vec<(&'static str, Part)>) -> Result<(), CliError> {
+async fn ask(
+    client: &mut Client,
+    screen: &mut Screen,
+    parts: &mut Vec<(&'static str, Part)>,
+) -> Result<(), CliError> {
     screen.progress("asking the masters …")?;
     let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
     let answered = json!({ "revision": status.revision, "as_of": status.as_of, "master": status.master, "stale_ms": status.stale_ms });
     parts.push(("status.json", Ok(document(&status.value))));
     parts.push(("answer.json", Ok(answered)));
     let settings = client.get::<Value>("/v1/config", "").await;
-    parts.push(("settings.json", settings.map(|answer| answer.value).map_err(|error| error.to_string())));
+    parts.push((
+        "settings.json",
+        settings.map(|answer| answer.value).map_err(|error| error.to_string()),
+    ));
     let minions = client.get::<MinionList>("/v1/minions", "").await;
-    parts.push(("minions.json", minions.map(|answer| presence(&answer.value)).map_err(|error| error.to_string())));
+    parts.push((
+        "minions.json",
+        minions.map(|answer| presence(&answer.value)).map_err(|error| error.to_string()),
+    ));
     let jobs = client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS}")).await;
-    parts.push(("jobs.json", jobs.map(|answer| jobs_without_words(&answer.value)).map_err(|error| error.to_string())));
+    parts.push((
+        "jobs.json",
+        jobs.map(|answer| jobs_without_words(&answer.value)).map_err(|error| error.to_string()),
+    ));
     for (name, path) in [("metrics.txt", "/metrics"), ("readyz.txt", "/readyz?verbose")] {
         parts.push((name, text(client, path).await));
     }
@@ -135,7 +158,8 @@ async fn ask(client: &mut Client, screen: &mut Screen, parts: &mut Vec<(&'static
 
 async fn text(client: &mut Client, path: &str) -> Part {
     let reply = client.download(path).await.map_err(|error| error.to_string())?;
-    let bytes = reply.bytes(TEXT_BYTES_MAX, TEXT_TIMEOUT).await.map_err(|error| format!("{error:?}"))?;
+    let bytes =
+        reply.bytes(TEXT_BYTES_MAX, TEXT_TIMEOUT).await.map_err(|error| format!("{error:?}"))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned().into())
 }
 
@@ -169,7 +193,8 @@ fn jobs_without_words(page: &JobPage) -> Value {
 }
 
 fn write(file: &std::path::Path, bytes: &[u8]) -> std::io::Result<()> {
-    let mut out = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
+    let mut out =
+        std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
     out.write_all(bytes)?;
     out.sync_all()
 }
@@ -193,7 +218,11 @@ impl Page for Bundled {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["FILE", "BYTES", "PARTS"]);
-        table.row([self.file.display().to_string(), self.bytes.to_string(), self.parts.len().to_string()]);
+        table.row([
+            self.file.display().to_string(),
+            self.bytes.to_string(),
+            self.parts.len().to_string(),
+        ]);
         table
     }
 }

@@ -1,7 +1,9 @@
-//! Takes out of a text or a document whatever may be a secret. It takes too much rather than too little.
+//! Takes out of a text or a document whatever may be a secret. It takes too much rather than too
+//! little.
 //!
-//! Three filters: names that suggest secrets, blocks of PEM, and runs of characters that are long enough to be a key. Public
-//! names of the cluster and of its CA are long as well, and are let through by their field's name.
+//! Three filters: names that suggest secrets, blocks of PEM, and runs of characters that are long
+//! enough to be a key. Public names of the cluster and of its CA are long as well, and are let
+//! through by their field's name.
 
 use saltern_wire::{Map, Value};
 
@@ -9,22 +11,34 @@ use saltern_wire::{Map, Value};
 const REDACTED: &str = "(redacted)";
 
 /// Parts of names that speak of secrets.
-const SPEAKING: [&str; 9] =
-    ["secret", "token", "password", "passphrase", "passwd", "private", "credential", "api_key", "bearer"];
+const SPEAKING: [&str; 9] = [
+    "secret",
+    "token",
+    "password",
+    "passphrase",
+    "passwd",
+    "private",
+    "credential",
+    "api_key",
+    "bearer",
+];
 
 /// Fields with long public names: which cluster, and what minions pin.
 const PUBLIC: [&str; 3] = ["cluster", "ca_fingerprint", "fingerprint"];
 
-/// A run of so many letters, digits and the like may be a key: 128 bits have 32 hexadecimal digits, or 22 in base64. Jids
-/// have 20.
+/// A run of so many letters, digits and the like may be a key: 128 bits have 32 hexadecimal digits,
+/// or 22 in base64. Jids have 20.
 const RUN_MAX: usize = 21;
 
-/// A document without secrets. The recursion is as deep as the value, which the JSON parser has bounded to 128.
+/// A document without secrets. The recursion is as deep as the value, which the JSON parser has
+/// bounded to 128.
 pub fn redact_value(value: &Value) -> Value {
     match value {
-        Value::Object(map) => {
-            map.iter().map(|(name, value)| (name.clone(), field(name, value))).collect::<Map>().into()
-        }
+        Value::Object(map) => map
+            .iter()
+            .map(|(name, value)| (name.clone(), field(name, value)))
+            .collect::<Map>()
+            .into(),
         Value::Array(items) => items.iter().map(redact_value).collect(),
         Value::String(text) => redact_text(text).into(),
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
@@ -78,7 +92,9 @@ fn redact_line(line: &str) -> String {
     }
     out.push_str(&kept(&run));
     match spoken(&out) {
-        Some(at) => format!("{}{REDACTED}{}", &out[..at], if out.ends_with('\n') { "\n" } else { "" }),
+        Some(at) => {
+            format!("{}{REDACTED}{}", &out[..at], if out.ends_with('\n') { "\n" } else { "" })
+        }
         None => out,
     }
 }
@@ -89,12 +105,14 @@ fn spoken(line: &str) -> Option<usize> {
     let name = line[..at].trim().to_lowercase();
     let word = name.rsplit([' ', '\t']).next().unwrap_or_default();
     let value = line[at + 1..].trim();
-    (SPEAKING.iter().any(|part| word.contains(part)) && !value.is_empty() && value.parse::<f64>().is_err())
-        .then_some(at + 1)
+    (SPEAKING.iter().any(|part| word.contains(part))
+        && !value.is_empty()
+        && value.parse::<f64>().is_err())
+    .then_some(at + 1)
 }
 
-/// A run, unless it may be a key: long, and with digits among letters. Names of metrics and paths have no digits, or are
-/// words of them.
+/// A run, unless it may be a key: long, and with digits among letters. Names of metrics and paths
+/// have no digits, or are words of them.
 fn kept(run: &str) -> String {
     let digits = run.bytes().filter(u8::is_ascii_digit).count();
     let letters = run.bytes().filter(u8::is_ascii_alphabetic).count();

@@ -1,4 +1,5 @@
-//! What was measured, judged: pure. A finding names the figure, the limit where there is one, and what to change.
+//! What was measured, judged: pure. A finding names the figure, the limit where there is one, and
+//! what to change.
 
 use super::Finding;
 use saltern_wire::api::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
@@ -7,13 +8,15 @@ use saltern_wire::profile::{Profile, ProfileChoice};
 use saltern_wire::time::latency;
 use std::collections::BTreeMap;
 
-/// Entries that a master may lack before that is worth knowing; what one commits in a few seconds under load.
+/// Entries that a master may lack before that is worth knowing; what one commits in a few seconds
+/// under load.
 const LAG_NOTE: u64 = 10_000;
 
 /// A sync that takes longer at the 99th percentile slows every write down, in microseconds.
 const SYNC_NOTE_US: u64 = 20_000;
 
-/// A sync that takes longer at the 99th percentile holds heartbeats up on a LAN profile, in microseconds.
+/// A sync that takes longer at the 99th percentile holds heartbeats up on a LAN profile, in
+/// microseconds.
 const SYNC_WRONG_US: u64 = 100_000;
 
 /// Share of a disk that should be free: a snapshot and its copy must fit beside the data.
@@ -28,7 +31,8 @@ const DESCRIPTORS_OWN: u64 = 2_048;
 /// Descriptors of one attached minion: its session and its subscription.
 const DESCRIPTORS_PER_MINION: u64 = 2;
 
-/// Seconds by which clocks may differ before that is worth knowing: times in lists are compared by people.
+/// Seconds by which clocks may differ before that is worth knowing: times in lists are compared by
+/// people.
 const CLOCK_NOTE_S: u64 = 2;
 
 /// Seconds by which a clock is wrong.
@@ -47,9 +51,11 @@ pub struct Reached {
     pub name: String,
     /// Each port: its purpose, its address, and the system's error if it cannot be reached.
     pub ports: Vec<(&'static str, String, Option<String>)>,
-    /// Days until its certificate ends, or why it is not believed; nothing if its port was not reached.
+    /// Days until its certificate ends, or why it is not believed; nothing if its port was not
+    /// reached.
     pub certificate: Option<Result<i64, String>>,
-    /// Seconds by which its clock is ahead of this machine's (negative: behind), if it told its time.
+    /// Seconds by which its clock is ahead of this machine's (negative: behind), if it told its
+    /// time.
     pub clock_ahead_s: Option<i64>,
 }
 
@@ -58,7 +64,8 @@ pub struct Reached {
 pub struct Local {
     /// The directory that was measured.
     pub dir: String,
-    /// Median and 99th percentile of a synced write of 4 KiB, in microseconds, or why there is none.
+    /// Median and 99th percentile of a synced write of 4 KiB, in microseconds, or why there is
+    /// none.
     pub sync_us: Option<Result<(u64, u64), String>>,
     /// Free and all bytes of the directory's disk.
     pub space: Option<(u64, u64)>,
@@ -75,14 +82,17 @@ pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
         return Some(Finding::error("minions", id, CLONED, remedy_for_clone(&minion.id)));
     }
     let remedy = format!(
-        "make room, or make the directory writable: by `saltern run {id} cmd.run …` while its reserve lasts, else on the host"
+        "make room, or make the directory writable: by `saltern run {id} cmd.run …` while its \
+         reserve lasts, else on the host"
     );
     minion.storage_error.as_ref().map(|trouble| Finding::error("minions", id, trouble, remedy))
 }
 
-/// Reports the minions that cannot reach a fan-out. They share one finding, because one firewall rule or proxy is usually the cause.
+/// Reports the minions that cannot reach a fan-out. They share one finding, because one firewall
+/// rule or proxy is usually the cause.
 pub fn judge_fanout(minions: &[MinionView]) -> Option<Finding> {
-    let mut affected = minions.iter().filter_map(|minion| Some((&minion.id, minion.fanout_error.as_ref()?)));
+    let mut affected =
+        minions.iter().filter_map(|minion| Some((&minion.id, minion.fanout_error.as_ref()?)));
     let (first, error) = affected.next()?;
     let subject = match affected.count() {
         0 => first.to_string(),
@@ -90,10 +100,12 @@ pub fn judge_fanout(minions: &[MinionView]) -> Option<Finding> {
     };
 
     let text = format!(
-        "cannot reach the master's fan-out ({error}); every job goes through the session instead, which is slower in a large fleet"
+        "cannot reach the master's fan-out ({error}); \
+         every job goes through the session instead, which is slower in a large fleet"
     );
-    let remedy = "let the masters' publish_port through, or set `publish_port` on the minions to the forwarded port; \
-                  `saltern minion list` names the minions, and the runbook proxy.md has the details";
+    let remedy = "let the masters' publish_port through, or set `publish_port` on the minions to \
+                  the forwarded port; `saltern minion list` names the minions, \
+                  and the runbook proxy.md has the details";
     Some(Finding::warning("minions", &subject, text, remedy))
 }
 
@@ -116,7 +128,8 @@ fn warning(warning: &ClusterWarning) -> Finding {
     finding(&warning.check, &warning.subject, warning.text.clone(), warning.remedy.clone())
 }
 
-/// Reports a cluster that has chosen a slower profile by itself. It never returns to a faster one without an operator.
+/// Reports a cluster that has chosen a slower profile by itself. It never returns to a faster one
+/// without an operator.
 fn slowed_down(status: &ClusterStatus) -> Option<Finding> {
     let timing = status.timing.as_ref()?;
     let profile = timing.timing;
@@ -125,12 +138,12 @@ fn slowed_down(status: &ClusterStatus) -> Option<Finding> {
     }
 
     let text = format!(
-        "the cluster slowed itself from the profile lan to {profile}, so a failover takes longer. It measured high latency \
-         between its masters, which distance or CPU load can cause"
+        "the cluster slowed itself from the profile lan to {profile}, so a failover takes longer. \
+         It measured high latency between its masters, which distance or CPU load can cause"
     );
     let remedy = format!(
-        "if the masters were overloaded, undo this with `saltern config set profile auto`; if they are far apart, confirm it \
-         with `saltern config set profile {profile}`"
+        "if the masters were overloaded, undo this with `saltern config set profile auto`; \
+         if they are far apart, confirm it with `saltern config set profile {profile}`"
     );
     Some(Finding::warning("profile", "cluster", text, remedy))
 }
@@ -144,14 +157,23 @@ fn quorum(status: &ClusterStatus) -> Finding {
         status.leader.as_deref().unwrap_or("none")
     );
     if !status.quorum {
-        let remedy = "bring masters back; where they are lost for ever: saltern-master recover plan";
+        let remedy =
+            "bring masters back; where they are lost for ever: saltern-master recover plan";
         return Finding::error("quorum", "cluster", text, remedy);
     }
     match (status.failure_tolerance, voters) {
-        (0, 1) => Finding::warning("quorum", "cluster", text, "one master survives no failure: join two more"),
-        (0, _) => {
-            Finding::error("quorum", "cluster", text, "the next loss stops all writes: bring the missing voters back")
-        }
+        (0, 1) => Finding::warning(
+            "quorum",
+            "cluster",
+            text,
+            "one master survives no failure: join two more",
+        ),
+        (0, _) => Finding::error(
+            "quorum",
+            "cluster",
+            text,
+            "the next loss stops all writes: bring the missing voters back",
+        ),
         _ => Finding::ok("quorum", "cluster", text),
     }
 }
@@ -172,13 +194,21 @@ fn member(member: &MemberStatus) -> Finding {
         );
     }
     if !member.reachable {
-        let remedy = format!("look at it: systemctl status saltern-master on {name}, then the network to it");
+        let remedy = format!(
+            "look at it: systemctl status saltern-master on {name}, then the network to it"
+        );
         return Finding::error("members", name, "it does not answer", remedy);
     }
     match member.lag {
         Some(lag) if lag > LAG_NOTE => {
-            let remedy = "it catches up by itself, unless its disk or link is too slow for the load";
-            Finding::warning("members", name, format!("{} that lacks {lag} entries", member.role), remedy)
+            let remedy =
+                "it catches up by itself, unless its disk or link is too slow for the load";
+            Finding::warning(
+                "members",
+                name,
+                format!("{} that lacks {lag} entries", member.role),
+                remedy,
+            )
         }
         lag => Finding::ok("members", name, format!("{}, lag {}", member.role, lag.unwrap_or(0))),
     }
@@ -189,11 +219,26 @@ fn revisions(member: &MemberStatus) -> Option<Finding> {
     let files = member.files.as_ref()?;
     let text = format!("it {files}");
     Some(if files.lost > 0 {
-        Finding::error("revisions", name, text, "bring back a master that has them, or push the same files again")
+        Finding::error(
+            "revisions",
+            name,
+            text,
+            "bring back a master that has them, or push the same files again",
+        )
     } else if files.error.is_some() {
-        Finding::error("revisions", name, text, format!("mend that on {name}; it then catches up by itself"))
+        Finding::error(
+            "revisions",
+            name,
+            text,
+            format!("mend that on {name}; it then catches up by itself"),
+        )
     } else if files.missing > 0 {
-        Finding::warning("revisions", name, text, "it fetches them by itself; meanwhile its minions ask other masters")
+        Finding::warning(
+            "revisions",
+            name,
+            text,
+            "it fetches them by itself; meanwhile its minions ask other masters",
+        )
     } else {
         Finding::ok("revisions", name, text)
     })
@@ -212,10 +257,20 @@ fn versions(status: &ClusterStatus, own: &str) -> Finding {
             found.entry(version).or_default().push(&member.name);
         }
     }
-    let told: Vec<String> = found.iter().map(|(version, names)| format!("{version} ({})", names.join(", "))).collect();
-    let text = format!("masters run {}; feature level {}; this program is {own}", told.join(" and "), status.level);
+    let told: Vec<String> =
+        found.iter().map(|(version, names)| format!("{version} ({})", names.join(", "))).collect();
+    let text = format!(
+        "masters run {}; feature level {}; this program is {own}",
+        told.join(" and "),
+        status.level
+    );
     if found.len() > 1 {
-        Finding::warning("versions", "cluster", text, "finish the upgrade: new features wait for the last master")
+        Finding::warning(
+            "versions",
+            "cluster",
+            text,
+            "finish the upgrade: new features wait for the last master",
+        )
     } else if found.keys().next().is_some_and(|version| *version != own) {
         Finding::warning("versions", "cluster", text, "install the same version of this program")
     } else {
@@ -224,9 +279,18 @@ fn versions(status: &ClusterStatus, own: &str) -> Finding {
 }
 
 fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
-    let worst = status.members.iter().filter_map(|member| Some((member.round_trip?.p99_us, &member.name))).max();
+    let worst = status
+        .members
+        .iter()
+        .filter_map(|member| Some((member.round_trip?.p99_us, &member.name)))
+        .max();
     let Some(timing) = &status.timing else {
-        return Finding::warning("round_trips", "cluster", "the master does not report its timing", "upgrade it");
+        return Finding::warning(
+            "round_trips",
+            "cluster",
+            "the master does not report its timing",
+            "upgrade it",
+        );
     };
     let far = worst.map_or_else(
         || "nothing measured yet".to_owned(),
@@ -234,22 +298,35 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     );
     let text = format!("{far}; heartbeat {} ms", timing.timing.timing().heartbeat_ms);
     if let Some(unfit) = &timing.latency_warning {
-        let remedy = "relieve the masters or their network, or let the cluster choose: saltern config set profile auto";
+        let remedy = "relieve the masters or their network, or let the cluster choose: \
+                      saltern config set profile auto";
         return Finding::error("round_trips", "cluster", format!("{text}; {unfit}"), remedy);
     }
     if timing.mismatched_masters.is_empty() {
         Finding::ok("round_trips", "cluster", text)
     } else {
-        let text = format!("{text}; another timing runs on {}", timing.mismatched_masters.join(", "));
-        Finding::warning("round_trips", "cluster", text, "each starts anew in its turn; where one does not, restart it")
+        let text =
+            format!("{text}; another timing runs on {}", timing.mismatched_masters.join(", "));
+        Finding::warning(
+            "round_trips",
+            "cluster",
+            text,
+            "each starts anew in its turn; where one does not, restart it",
+        )
     }
 }
 
 fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
-        let remedy = format!("fix the cause, or set `backup_dir` on {answered_by} to another directory");
-        return Some(Finding::error("backups", answered_by, format!("the last backup failed: {failure}"), remedy));
+        let remedy =
+            format!("fix the cause, or set `backup_dir` on {answered_by} to another directory");
+        return Some(Finding::error(
+            "backups",
+            answered_by,
+            format!("the last backup failed: {failure}"),
+            remedy,
+        ));
     }
     Some(match backup.age_seconds {
         Some(age) if age > BACKUP_OLD_S => {
@@ -261,9 +338,11 @@ fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
                 format!("look at {} and at the log of {answered_by}", backup.dir),
             )
         }
-        Some(age) => {
-            Finding::ok("backups", answered_by, format!("{} kept, the newest {} min old", backup.kept, age / 60))
-        }
+        Some(age) => Finding::ok(
+            "backups",
+            answered_by,
+            format!("{} kept, the newest {} min old", backup.kept, age / 60),
+        ),
         None => Finding::warning(
             "backups",
             answered_by,
@@ -280,14 +359,23 @@ pub fn judge_reached(reached: &[Reached]) -> Vec<Finding> {
         let closed: Vec<String> = master
             .ports
             .iter()
-            .filter_map(|(what, address, cause)| Some(format!("{what} {address} ({})", cause.as_ref()?)))
+            .filter_map(|(what, address, cause)| {
+                Some(format!("{what} {address} ({})", cause.as_ref()?))
+            })
             .collect();
         findings.push(if closed.is_empty() {
-            let open: Vec<&str> = master.ports.iter().map(|(_, address, _)| address.as_str()).collect();
+            let open: Vec<&str> =
+                master.ports.iter().map(|(_, address, _)| address.as_str()).collect();
             Finding::ok("ports", &master.name, format!("open: {}", open.join(" ")))
         } else {
-            let remedy = "let 4505, 4506, 4510 and 4511 through, and see that saltern-master runs there";
-            Finding::error("ports", &master.name, format!("not reached from here: {}", closed.join(", ")), remedy)
+            let remedy =
+                "let 4505, 4506, 4510 and 4511 through, and see that saltern-master runs there";
+            Finding::error(
+                "ports",
+                &master.name,
+                format!("not reached from here: {}", closed.join(", ")),
+                remedy,
+            )
         });
         findings.extend(certificate(master));
         findings.extend(clock_of(master));
@@ -295,16 +383,17 @@ pub fn judge_reached(reached: &[Reached]) -> Vec<Finding> {
     findings
 }
 
-/// Reports that this machine is outside the masters' network: the API answered at `server`, but no port of any master's own address
-/// is open from here. Closed ports say nothing about the masters then.
+/// Reports that this machine is outside the masters' network: the API answered at `server`, but no
+/// port of any master's own address is open from here. Closed ports say nothing about the masters
+/// then.
 pub fn judge_outside(reached: &[Reached], server: &str) -> Option<Finding> {
     let mut ports = reached.iter().flat_map(|master| &master.ports);
     let is_outside = server.starts_with("https://") && ports.all(|(_, _, error)| error.is_some());
 
     is_outside.then(|| {
         let text = format!(
-            "the cluster answers at {server}, but the masters' own addresses are not reachable from here, so their ports, \
-             certificates and clocks were not checked"
+            "the cluster answers at {server}, but the masters' own addresses are not reachable \
+             from here, so their ports, certificates and clocks were not checked"
         );
         Finding::warning("ports", "cluster", text, "run `saltern doctor` on a master to check them")
     })
@@ -314,19 +403,38 @@ fn certificate(master: &Reached) -> Option<Finding> {
     let name = &master.name;
     Some(match master.certificate.as_ref()? {
         Err(cause) => {
-            let remedy =
-                "it is not a master of this cluster, or was bootstrapped anew: saltern cluster remove, then join it again";
-            Finding::error("certificates", name, format!("its certificate is not trusted: {cause}"), remedy)
+            let remedy = "it is not a master of this cluster, or was bootstrapped anew: \
+                          saltern cluster remove, then join it again";
+            Finding::error(
+                "certificates",
+                name,
+                format!("its certificate is not trusted: {cause}"),
+                remedy,
+            )
         }
         Ok(days) if *days < CERTIFICATE_NOTE_DAYS => {
             let remedy = "give it a new certificate: see the runbook on certificates";
             if *days < 0 {
-                Finding::error("certificates", name, format!("its certificate ended {} days ago", -days), remedy)
+                Finding::error(
+                    "certificates",
+                    name,
+                    format!("its certificate ended {} days ago", -days),
+                    remedy,
+                )
             } else {
-                Finding::warning("certificates", name, format!("its certificate ends in {days} days"), remedy)
+                Finding::warning(
+                    "certificates",
+                    name,
+                    format!("its certificate ends in {days} days"),
+                    remedy,
+                )
             }
         }
-        Ok(days) => Finding::ok("certificates", name, format!("signed by the cluster's CA, ends in {days} days")),
+        Ok(days) => Finding::ok(
+            "certificates",
+            name,
+            format!("signed by the cluster's CA, ends in {days} days"),
+        ),
     })
 }
 
@@ -337,7 +445,8 @@ fn clock_of(master: &Reached) -> Option<Finding> {
         1.. => format!("{ahead} s ahead of this machine's"),
         _ => format!("{} s behind this machine's", -ahead),
     };
-    let remedy = "let chrony or systemd-timesyncd set both clocks; the truth's own time is not moved by one of them";
+    let remedy = "let chrony or systemd-timesyncd set both clocks; \
+                  the truth's own time is not moved by one of them";
     Some(match ahead.unsigned_abs() {
         0..=CLOCK_NOTE_S => Finding::ok("clock", &master.name, text),
         apart if apart <= CLOCK_WRONG_S => Finding::warning("clock", &master.name, text, remedy),
@@ -350,18 +459,27 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
     let here = "this machine";
     let mut findings = Vec::new();
     match local.clock_synced {
-        Some(true) => findings.push(Finding::ok("clock", here, "the system says that it is synchronised")),
+        Some(true) => {
+            findings.push(Finding::ok("clock", here, "the system says that it is synchronised"))
+        }
         Some(false) => {
             let remedy = "start chrony or systemd-timesyncd";
-            findings.push(Finding::warning("clock", here, "the system says that its clock is not synchronised", remedy));
+            findings.push(Finding::warning(
+                "clock",
+                here,
+                "the system says that its clock is not synchronised",
+                remedy,
+            ));
         }
         None => {}
     }
     findings.extend(local.sync_us.as_ref().map(|measured| sync(&local.dir, measured)));
     if let Some((free, all)) = local.space.filter(|(_, all)| *all > 0) {
         let percent = free.saturating_mul(100) / all;
-        let text = format!("{percent} % of the disk of {} are free ({} MiB)", local.dir, free / (1 << 20));
-        let remedy = "free some, or lower keep_jobs_seconds: saltern config set keep_jobs_seconds 3600";
+        let text =
+            format!("{percent} % of the disk of {} are free ({} MiB)", local.dir, free / (1 << 20));
+        let remedy =
+            "free some, or lower keep_jobs_seconds: saltern config set keep_jobs_seconds 3600";
         findings.push(match percent {
             0..FREE_WRONG_PERCENT => Finding::error("disk", here, text, remedy),
             FREE_WRONG_PERCENT..FREE_NOTE_PERCENT => Finding::warning("disk", here, text, remedy),
@@ -371,11 +489,17 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
     let needed = DESCRIPTORS_OWN + DESCRIPTORS_PER_MINION * status.minions_accepted;
     for (process, files_max) in &local.files_max {
         let text = format!(
-            "saltern-master (process {process}) may open {files_max} files; it needs {needed} if all {} minions come to it",
+            "saltern-master (process {process}) may open {files_max} files; \
+             it needs {needed} if all {} minions come to it",
             status.minions_accepted
         );
         findings.push(if *files_max < needed {
-            Finding::error("limits", here, text, "raise LimitNOFILE of saltern-master.service, then restart it")
+            Finding::error(
+                "limits",
+                here,
+                text,
+                "raise LimitNOFILE of saltern-master.service, then restart it",
+            )
         } else {
             Finding::ok("limits", here, text)
         });
@@ -398,7 +522,8 @@ fn sync(dir: &str, measured: &Result<(u64, u64), String>) -> Finding {
                 latency(*p50, 2),
                 latency(*p99, 2)
             );
-            let remedy = "give the log a disk of its own with power-loss protection, or fewer neighbours";
+            let remedy =
+                "give the log a disk of its own with power-loss protection, or fewer neighbours";
             match *p99 {
                 0..SYNC_NOTE_US => Finding::ok("disk", here, text),
                 SYNC_NOTE_US..SYNC_WRONG_US => Finding::warning("disk", here, text, remedy),
@@ -423,7 +548,11 @@ mod tests {
     }
 
     fn status(change: impl FnOnce(&mut serde_json::Value)) -> ClusterStatus {
-        let members = json!([member_of("m1", "leader"), member_of("m2", "follower"), member_of("m3", "follower")]);
+        let members = json!([
+            member_of("m1", "leader"),
+            member_of("m2", "follower"),
+            member_of("m3", "follower")
+        ]);
         let mut status = json!({
             "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 1, "leader": "m1",
             "term": 2, "members": members, "minions_accepted": 100, "minions_connected": 2, "jobs_open": 0, "level": 1, "master_list": [1, 4],
@@ -436,7 +565,9 @@ mod tests {
     /// The findings of a check that are not fine.
     fn faults(findings: &[Finding]) -> Vec<(String, Verdict, String)> {
         let faults = findings.iter().filter(|finding| finding.verdict != Verdict::Ok);
-        faults.map(|finding| (finding.check.clone(), finding.verdict, finding.text.clone())).collect()
+        faults
+            .map(|finding| (finding.check.clone(), finding.verdict, finding.text.clone()))
+            .collect()
     }
 
     fn check(found: &[Finding], check: &str, verdict: Verdict, part: &str) {
@@ -456,15 +587,51 @@ mod tests {
 
     #[test]
     fn what_is_wrong_with_a_cluster_is_said_with_what_to_do() {
-        let judged = |change: fn(&mut serde_json::Value)| judge_cluster(&status(change), "m1", "0.1.0");
+        let judged =
+            |change: fn(&mut serde_json::Value)| judge_cluster(&status(change), "m1", "0.1.0");
         check(&judged(|s| s["quorum"] = json!(false)), "quorum", Verdict::Error, "quorum NO");
-        check(&judged(|s| s["failure_tolerance"] = json!(0)), "quorum", Verdict::Error, "tolerance 0");
-        check(&judged(|s| s["members"][1]["reachable"] = json!(false)), "members", Verdict::Error, "does not answer");
-        check(&judged(|s| s["members"][1]["quarantined"] = json!("torn")), "members", Verdict::Error, "torn");
-        check(&judged(|s| s["members"][2]["lag"] = json!(20_000)), "members", Verdict::Warning, "lacks 20000");
-        check(&judged(|s| s["members"][2]["version"] = json!("0.2.0")), "versions", Verdict::Warning, "0.2.0 (m3)");
-        check(&judged(|s| s["timing"]["latency_warning"] = json!("too far")), "round_trips", Verdict::Error, "too far");
-        check(&judged(|s| s["timing"]["mismatched_masters"] = json!(["m3"])), "round_trips", Verdict::Warning, "m3");
+        check(
+            &judged(|s| s["failure_tolerance"] = json!(0)),
+            "quorum",
+            Verdict::Error,
+            "tolerance 0",
+        );
+        check(
+            &judged(|s| s["members"][1]["reachable"] = json!(false)),
+            "members",
+            Verdict::Error,
+            "does not answer",
+        );
+        check(
+            &judged(|s| s["members"][1]["quarantined"] = json!("torn")),
+            "members",
+            Verdict::Error,
+            "torn",
+        );
+        check(
+            &judged(|s| s["members"][2]["lag"] = json!(20_000)),
+            "members",
+            Verdict::Warning,
+            "lacks 20000",
+        );
+        check(
+            &judged(|s| s["members"][2]["version"] = json!("0.2.0")),
+            "versions",
+            Verdict::Warning,
+            "0.2.0 (m3)",
+        );
+        check(
+            &judged(|s| s["timing"]["latency_warning"] = json!("too far")),
+            "round_trips",
+            Verdict::Error,
+            "too far",
+        );
+        check(
+            &judged(|s| s["timing"]["mismatched_masters"] = json!(["m3"])),
+            "round_trips",
+            Verdict::Warning,
+            "m3",
+        );
         let backup = |s: &mut serde_json::Value| {
             s["backup"] = json!({"dir": "/b", "bytes": 0, "kept": 0, "failure": "no space"});
         };
@@ -490,7 +657,12 @@ mod tests {
         let slowed = judged("auto");
         check(&slowed, "profile", Verdict::Warning, "slowed itself from the profile lan to geo");
         check(&slowed, "profile", Verdict::Warning, "CPU load");
-        assert!(slowed.iter().flat_map(|finding| &finding.remedy).any(|remedy| remedy.contains("set profile auto")));
+        assert!(
+            slowed
+                .iter()
+                .flat_map(|finding| &finding.remedy)
+                .any(|remedy| remedy.contains("set profile auto"))
+        );
         assert_eq!(faults(&judged("geo")), [], "an operator chose this profile");
     }
 
@@ -507,12 +679,37 @@ mod tests {
             judge_reached(&[reached])
         };
         assert_eq!(faults(&master(|_| {})), []);
-        check(&master(|m| m.ports[0].2 = Some("refused".into())), "ports", Verdict::Error, "m:4505 (refused)");
-        check(&master(|m| m.certificate = Some(Ok(9))), "certificates", Verdict::Warning, "in 9 days");
-        check(&master(|m| m.certificate = Some(Ok(-3))), "certificates", Verdict::Error, "ended 3 days ago");
-        check(&master(|m| m.certificate = Some(Err("unknown".into()))), "certificates", Verdict::Error, "unknown");
+        check(
+            &master(|m| m.ports[0].2 = Some("refused".into())),
+            "ports",
+            Verdict::Error,
+            "m:4505 (refused)",
+        );
+        check(
+            &master(|m| m.certificate = Some(Ok(9))),
+            "certificates",
+            Verdict::Warning,
+            "in 9 days",
+        );
+        check(
+            &master(|m| m.certificate = Some(Ok(-3))),
+            "certificates",
+            Verdict::Error,
+            "ended 3 days ago",
+        );
+        check(
+            &master(|m| m.certificate = Some(Err("unknown".into()))),
+            "certificates",
+            Verdict::Error,
+            "unknown",
+        );
         check(&master(|m| m.clock_ahead_s = Some(30)), "clock", Verdict::Warning, "30 s ahead");
-        check(&master(|m| m.clock_ahead_s = Some(-3_600)), "clock", Verdict::Error, "3600 s behind");
+        check(
+            &master(|m| m.clock_ahead_s = Some(-3_600)),
+            "clock",
+            Verdict::Error,
+            "3600 s behind",
+        );
     }
 
     #[test]
@@ -529,12 +726,37 @@ mod tests {
             judge_local(&local, &status(|_| {}))
         };
         assert_eq!(faults(&local(|_| {})), []);
-        check(&local(|l| l.sync_us = Some(Ok((9_000, 30_000)))), "disk", Verdict::Warning, "p99 30.00 ms");
-        check(&local(|l| l.sync_us = Some(Ok((9_000, 300_000)))), "disk", Verdict::Error, "p99 300.00 ms");
-        check(&local(|l| l.sync_us = Some(Err("denied".into()))), "disk", Verdict::Warning, "denied");
+        check(
+            &local(|l| l.sync_us = Some(Ok((9_000, 30_000)))),
+            "disk",
+            Verdict::Warning,
+            "p99 30.00 ms",
+        );
+        check(
+            &local(|l| l.sync_us = Some(Ok((9_000, 300_000)))),
+            "disk",
+            Verdict::Error,
+            "p99 300.00 ms",
+        );
+        check(
+            &local(|l| l.sync_us = Some(Err("denied".into()))),
+            "disk",
+            Verdict::Warning,
+            "denied",
+        );
         check(&local(|l| l.space = Some((10 << 30, 100 << 30))), "disk", Verdict::Warning, "10 %");
         check(&local(|l| l.space = Some((1 << 30, 100 << 30))), "disk", Verdict::Error, "1 %");
-        check(&local(|l| l.files_max = [(7, 1_024)].into()), "limits", Verdict::Error, "needs 2248");
-        check(&local(|l| l.clock_synced = Some(false)), "clock", Verdict::Warning, "not synchronised");
+        check(
+            &local(|l| l.files_max = [(7, 1_024)].into()),
+            "limits",
+            Verdict::Error,
+            "needs 2248",
+        );
+        check(
+            &local(|l| l.clock_synced = Some(false)),
+            "clock",
+            Verdict::Warning,
+            "not synchronised",
+        );
     }
 }

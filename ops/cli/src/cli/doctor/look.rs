@@ -39,8 +39,14 @@ pub async fn masters(status: &ClusterStatus) -> Vec<Reached> {
 
 async fn reach(member: &MemberStatus, ca: Fingerprint) -> Reached {
     let ends = &member.endpoints;
-    let named = [("fan-out", &ends.fanout), ("sessions", &ends.session), ("masters", &ends.mesh), ("API", &ends.api)];
-    let open = named.map(|(what, address)| async move { (what, address.to_string(), closed(address).await) });
+    let named = [
+        ("fan-out", &ends.fanout),
+        ("sessions", &ends.session),
+        ("masters", &ends.mesh),
+        ("API", &ends.api),
+    ];
+    let open = named
+        .map(|(what, address)| async move { (what, address.to_string(), closed(address).await) });
     let ports = futures::future::join_all(open).await;
     let (certificate, clock_ahead_s) = match timeout(PATIENCE, greet(&ends.api, ca)).await {
         Ok(Ok((days, ahead))) => (Some(Ok(days)), ahead),
@@ -72,7 +78,9 @@ async fn greet(address: &Address, ca: Fingerprint) -> Result<(i64, Option<i64>),
     let refused = |error: &dyn std::fmt::Display| Greeting::Refused(error.to_string());
     let config = tls::client(&Trust::Fingerprint(ca)).map_err(|error| refused(&error))?;
     let name = ServerName::try_from(address.host().to_owned()).map_err(|error| refused(&error))?;
-    let stream = TcpStream::connect((address.host(), address.port())).await.map_err(|_| Greeting::Unreached)?;
+    let stream = TcpStream::connect((address.host(), address.port()))
+        .await
+        .map_err(|_| Greeting::Unreached)?;
     let mut stream = tokio_rustls::TlsConnector::from(Arc::new(config))
         .connect(name, stream)
         .await
@@ -89,8 +97,13 @@ async fn greet(address: &Address, ca: Fingerprint) -> Result<(i64, Option<i64>),
 }
 
 /// The time in the head of an answer.
-async fn told_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(stream: &mut S) -> Option<i64> {
-    stream.write_all(b"GET /livez HTTP/1.1\r\nhost: saltern\r\nconnection: close\r\n\r\n").await.ok()?;
+async fn told_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
+    stream: &mut S,
+) -> Option<i64> {
+    stream
+        .write_all(b"GET /livez HTTP/1.1\r\nhost: saltern\r\nconnection: close\r\n\r\n")
+        .await
+        .ok()?;
     let mut head = Vec::new();
     let mut piece = [0; 1_024];
     while head.len() < HEAD_BYTES_MAX && !head.windows(4).any(|window| window == b"\r\n\r\n") {
@@ -118,11 +131,16 @@ pub async fn machine(dir: &Path) -> Local {
     let path = dir.to_path_buf();
     let measured = tokio::task::spawn_blocking(move || {
         let space = rustix::fs::statvfs(&path).ok();
-        let space = space
-            .map(|disk| (disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)));
+        let space = space.map(|disk| {
+            (
+                disk.f_bavail.saturating_mul(disk.f_frsize),
+                disk.f_blocks.saturating_mul(disk.f_frsize),
+            )
+        });
         (syncs(&path), space, files_max())
     });
-    let (sync_us, space, files_max) = measured.await.unwrap_or((Err("it was given up".into()), None, BTreeMap::new()));
+    let (sync_us, space, files_max) =
+        measured.await.unwrap_or((Err("it was given up".into()), None, BTreeMap::new()));
     Local {
         dir: dir.display().to_string(),
         sync_us: Some(sync_us),
@@ -132,11 +150,14 @@ pub async fn machine(dir: &Path) -> Local {
     }
 }
 
-/// Times synced writes into a file of its own, which is taken away again: median and 99th percentile, in microseconds.
+/// Times synced writes into a file of its own, which is taken away again: median and 99th
+/// percentile, in microseconds.
 fn syncs(dir: &Path) -> Result<(u64, u64), String> {
     let clock = SystemClock::new();
-    let mut file =
-        tempfile::Builder::new().prefix(".saltern-doctor-").tempfile_in(dir).map_err(|error| error.to_string())?;
+    let mut file = tempfile::Builder::new()
+        .prefix(".saltern-doctor-")
+        .tempfile_in(dir)
+        .map_err(|error| error.to_string())?;
     let mut took = Vec::with_capacity(SYNCS);
     for _ in 0..SYNCS {
         let begun = clock.monotonic();
@@ -149,7 +170,8 @@ fn syncs(dir: &Path) -> Result<(u64, u64), String> {
     Ok((took[SYNCS / 2], took[SYNCS * 99 / 100]))
 }
 
-/// Most open files of every master that runs here, by process id. Processes that may not be looked at are left out.
+/// Most open files of every master that runs here, by process id. Processes that may not be looked
+/// at are left out.
 fn files_max() -> BTreeMap<u32, u64> {
     let Ok(processes) = all_processes() else { return BTreeMap::new() };
 
@@ -172,7 +194,8 @@ fn open_files(process: &Process) -> Option<u64> {
 async fn clock_synced() -> Option<bool> {
     let mut command = tokio::process::Command::new("timedatectl");
     command.args(["show", "--property=NTPSynchronized", "--value"]).kill_on_drop(true);
-    let output = timeout(PATIENCE, command.stdin(std::process::Stdio::null()).output()).await.ok()?.ok()?;
+    let output =
+        timeout(PATIENCE, command.stdin(std::process::Stdio::null()).output()).await.ok()?.ok()?;
     match String::from_utf8_lossy(&output.stdout).trim() {
         "yes" => Some(true),
         "no" => Some(false),
@@ -187,7 +210,12 @@ mod tests {
     #[test]
     fn what_the_system_says_is_read() {
         assert_eq!(
-            date("HTTP/1.1 200 OK\r\ncontent-length: 3\r\nDate: Mon, 23 Nov 2026 00:09:15 GMT\r\n\r\n"),
+            date(
+                "HTTP/1.1 200 OK\r\n\
+                 content-length: 3\r\n\
+                 Date: Mon, 23 Nov 2026 00:09:15 GMT\r\n\
+                 \r\n"
+            ),
             Some(1_795_392_555)
         );
         assert_eq!(date("HTTP/1.1 200 OK\r\n\r\n"), None);
@@ -200,7 +228,8 @@ mod tests {
         assert!(p50 <= p99, "{p50} {p99}");
         let left: Vec<_> = std::fs::read_dir(dir.path()).expect("a directory").collect();
         assert!(left.is_empty(), "{left:?}");
-        // A directory of this test's own: packages of the system may make /nonexistent, which they call a home.
+        // A directory of this test's own: packages of the system may make /nonexistent, which they
+        // call a home.
         assert!(syncs(&dir.path().join("missing")).is_err());
     }
 }

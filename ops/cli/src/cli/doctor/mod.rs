@@ -5,8 +5,8 @@
 //!   this machine ── fsync · space · limits · clock ─────────┴─▶ findings: ok, warning, error with a remedy ─▶ exit 0 or 1
 //! ```
 //!
-//! What is measured is in [`look`], what it means in [`judge`], which is pure. It changes nothing but a file of its own in the
-//! data directory, which it takes away again.
+//! What is measured is in [`look`], what it means in [`judge`], which is pure. It changes nothing
+//! but a file of its own in the data directory, which it takes away again.
 
 mod congestion;
 mod dealers;
@@ -29,9 +29,9 @@ use judge::{judge_cluster, judge_local, judge_reached};
 
 /// What `doctor` takes.
 #[derive(Debug, Clone, clap::Args)]
-#[command(
-    after_help = "Example:\n  saltern doctor -o table\n\nExit codes: 0 nothing is wrong, 1 something is, 69 no master is reachable"
-)]
+#[command(after_help = "Example:\n  saltern doctor -o table\n\n\
+                        Exit codes: 0 nothing is wrong, 1 something is, \
+                        69 no master is reachable")]
 pub struct DoctorArguments {
     /// Where this machine's master keeps its data; how fast its disk syncs is measured there
     #[arg(long, value_name = "DIR", default_value = "/var/lib/saltern/master")]
@@ -49,7 +49,9 @@ impl DoctorArguments {
 }
 
 /// How one thing is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// As it should be.
@@ -63,7 +65,8 @@ pub enum Verdict {
 /// One thing that was looked at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// What: quorum, members, clock, disk, limits, ports, certificates, versions, round_trips, backups, minions, congestion.
+    /// What: quorum, members, clock, disk, limits, ports, certificates, versions, round_trips,
+    /// backups, minions, congestion.
     pub check: String,
     /// Whose: the cluster, a master or minion by name, or this machine.
     pub subject: String,
@@ -79,19 +82,47 @@ pub struct Finding {
 impl Finding {
     /// Something as it should be.
     pub fn ok(check: &str, subject: &str, text: impl Into<String>) -> Self {
-        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Ok, text: text.into(), remedy: None }
+        Self {
+            check: check.into(),
+            subject: subject.into(),
+            verdict: Verdict::Ok,
+            text: text.into(),
+            remedy: None,
+        }
     }
 
     /// Something worth knowing.
-    pub fn warning(check: &str, subject: &str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
+    pub fn warning(
+        check: &str,
+        subject: &str,
+        text: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
         let remedy = Some(remedy.into());
-        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Warning, text: text.into(), remedy }
+        Self {
+            check: check.into(),
+            subject: subject.into(),
+            verdict: Verdict::Warning,
+            text: text.into(),
+            remedy,
+        }
     }
 
     /// Something to be changed.
-    pub fn error(check: &str, subject: &str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
+    pub fn error(
+        check: &str,
+        subject: &str,
+        text: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
         let remedy = Some(remedy.into());
-        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Error, text: text.into(), remedy }
+        Self {
+            check: check.into(),
+            subject: subject.into(),
+            verdict: Verdict::Error,
+            text: text.into(),
+            remedy,
+        }
     }
 }
 
@@ -106,7 +137,11 @@ pub async fn run(
     let wrong = findings.iter().filter(|finding| finding.verdict == Verdict::Error).count();
     screen.show(&Findings(findings))?;
     if wrong > 0 {
-        screen.error(&if wrong == 1 { "1 thing is wrong".into() } else { format!("{wrong} things are wrong") })?;
+        screen.error(&if wrong == 1 {
+            "1 thing is wrong".into()
+        } else {
+            format!("{wrong} things are wrong")
+        })?;
     }
     Ok(u8::from(wrong > 0))
 }
@@ -123,11 +158,14 @@ pub(super) async fn examine(
     let answer = client.get::<saltern_wire::api::ClusterStatus>("/v1/cluster/status", "").await?;
     let status = answer.value;
     let mut findings = judge_cluster(&status, &answer.master, env!("CARGO_PKG_VERSION"));
-    let minions = client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
+    let minions =
+        client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
-    if let Ok(secrets) = client.get::<saltern_wire::api::member::SecretsView>("/v1/cluster/secrets", "").await {
+    if let Ok(secrets) =
+        client.get::<saltern_wire::api::member::SecretsView>("/v1/cluster/secrets", "").await
+    {
         findings.extend(secrets.value.wrong_dealers.iter().map(dealers::judge_dealer));
     }
     // Only admins are answered, and a master that cannot render now shows in other findings.
@@ -184,7 +222,13 @@ impl Page for Findings {
         for finding in &self.0 {
             let Finding { check, subject, text, remedy, verdict } = finding;
             let word = sign(*verdict).0.trim();
-            table.row([word.into(), check.clone(), subject.clone(), text.clone(), remedy.clone().unwrap_or_default()]);
+            table.row([
+                word.into(),
+                check.clone(),
+                subject.clone(),
+                text.clone(),
+                remedy.clone().unwrap_or_default(),
+            ]);
         }
         table
     }

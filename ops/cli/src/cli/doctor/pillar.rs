@@ -1,4 +1,5 @@
-//! What a master says of pillar and secrets, judged: pure. A cluster that has neither gets no finding.
+//! What a master says of pillar and secrets, judged: pure. A cluster that has neither gets no
+//! finding.
 
 use super::Finding;
 use saltern_wire::pillar::PillarReport;
@@ -18,41 +19,81 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         trusts_job_pillar,
         trusts_pillarenv,
     } = report;
-    let broken =
-        |error: &String| Finding::error(CHECK, master, error, "mend it: no state run starts without its pillar");
+    let broken = |error: &String| {
+        Finding::error(CHECK, master, error, "mend it: no state run starts without its pillar")
+    };
     let mut findings: Vec<Finding> = errors.iter().map(broken).collect();
     if *skipped > 0 {
         let text = format!("tried for {rendered} of {} minions", rendered + skipped);
-        findings.push(Finding::warning(CHECK, master, text, "run the doctor again: what was rendered is cached"));
+        findings.push(Finding::warning(
+            CHECK,
+            master,
+            text,
+            "run the doctor again: what was rendered is cached",
+        ));
     } else if errors.is_empty() && *rendered > 0 {
         findings.push(Finding::ok(CHECK, master, format!("renders for all {rendered} minions")));
     }
     for other in differing {
-        let text = format!("its settings differ from those of {master}, so a minion's pillar depends on its master");
-        findings.push(Finding::error(CHECK, other, text, "give all masters the same keys for pillar in master.yaml"));
+        let text = format!(
+            "its settings differ from those of {master}, so a minion's pillar depends on its \
+             master"
+        );
+        findings.push(Finding::error(
+            CHECK,
+            other,
+            text,
+            "give all masters the same keys for pillar in master.yaml",
+        ));
     }
     for environment in unmerged {
-        let text = format!("the top.sls of {environment} counts only with pillarenv={environment} of an admin");
-        let remedy =
-            "name the environment in the top.sls of base, or set `pillar_merge_top_files: true` on all masters";
+        let text = format!(
+            "the top.sls of {environment} counts only with pillarenv={environment} of an admin"
+        );
+        let remedy = "name the environment in the top.sls of base, or set `pillar_merge_top_files: \
+                      true` on all masters";
         findings.push(Finding::warning(CHECK, "cluster", text, remedy));
     }
     if *trusts_job_pillar {
-        let text = "pillar_trust_job_pillar is on, so an operator can read the pillar of other minions with pillar=";
-        findings.push(Finding::warning(CHECK, master, text, "remove that key from master.yaml on all masters"));
+        let text = "pillar_trust_job_pillar is on, so an operator can read the pillar of other \
+                    minions with pillar=";
+        findings.push(Finding::warning(
+            CHECK,
+            master,
+            text,
+            "remove that key from master.yaml on all masters",
+        ));
     }
     if *trusts_pillarenv {
-        let text = "pillar_trust_pillarenv is on, so a minion can choose any environment's top.sls with pillarenv";
-        findings.push(Finding::warning(CHECK, master, text, "remove that key from master.yaml on all masters"));
+        let text = "pillar_trust_pillarenv is on, so a minion can choose any environment's top.sls \
+                    with pillarenv";
+        findings.push(Finding::warning(
+            CHECK,
+            master,
+            text,
+            "remove that key from master.yaml on all masters",
+        ));
     }
     for place in exposed {
         let remedy = "if that pillar is private, go by id or by label: G@labels:NAME:VALUE";
-        findings.push(Finding::warning(CHECK, "cluster", format!("{place}, and a minion can invent grains"), remedy));
+        findings.push(Finding::warning(
+            CHECK,
+            "cluster",
+            format!("{place}, and a minion can invent grains"),
+            remedy,
+        ));
     }
     if !old_secrets.is_empty() {
-        let text =
-            format!("older than the state secret, so known to any master removed since: {}", old_secrets.join(", "));
-        findings.push(Finding::warning("secrets", "cluster", text, "give them new values: saltern secret set NAME"));
+        let text = format!(
+            "older than the state secret, so known to any master removed since: {}",
+            old_secrets.join(", ")
+        );
+        findings.push(Finding::warning(
+            "secrets",
+            "cluster",
+            text,
+            "give them new values: saltern secret set NAME",
+        ));
     }
     findings
 }

@@ -1,7 +1,7 @@
 //! `saltern drill list|plan|run|report|schedule`: faults on purpose, with guardrails and a verdict.
 //!
-//! Exit codes of `run`: 0 every objective was met, 1 one was missed (or it could not be found out), 2 a guardrail broke it off or
-//! would not let it begin.
+//! Exit codes of `run`: 0 every objective was met, 1 one was missed (or it could not be found out),
+//! 2 a guardrail broke it off or would not let it begin.
 
 mod run;
 mod schedule;
@@ -25,16 +25,22 @@ pub enum DrillCommand {
     /// Show the scenarios that there are
     #[command(after_help = "Example:\n  saltern drill list")]
     List,
-    /// Say what a scenario would do to this cluster now, whether it may, and what the forecast is. Changes nothing
+    /// Say what a scenario would do to this cluster now, whether it may, and what the forecast is.
+    /// Changes nothing
     #[command(after_help = "Example:\n  saltern drill plan leader-crash")]
     Plan(run::RunArguments),
     /// Run a scenario: steady state, faults, undo, recovery, verdict
-    #[command(after_help = "Example:\n  saltern config set drills_allowed true\n  saltern drill run leader-crash\n\n\
-                      Ctrl-C breaks it off: everything is undone first. Should this program die, the masters undo it by themselves.\n\n\
-                      Exit codes:\n  0   every objective was met\n  1   one was missed, or it could not be found out\n  2   broken off by a guardrail")]
+    #[command(after_help = "Example:\n  saltern config set drills_allowed true\n  saltern drill \
+                            run leader-crash\n\n\
+                            Ctrl-C breaks it off: everything is undone first. \
+                            Should this program die, the masters undo it by themselves.\n\n\
+                            Exit codes:\n  0   every objective was met\n  1   one was missed, \
+                            or it could not be found out\n  2   broken off by a guardrail")]
     Run(run::RunArguments),
     /// Show what came of earlier runs
-    #[command(after_help = "Example:\n  saltern drill report\n  saltern drill report latest -o json")]
+    #[command(
+        after_help = "Example:\n  saltern drill report\n  saltern drill report latest -o json"
+    )]
     Report {
         /// A run's id or the beginning of it, or `latest`; all of them in a table without
         run: Option<String>,
@@ -43,9 +49,8 @@ pub enum DrillCommand {
         reports: Option<PathBuf>,
     },
     /// Print the systemd units of a game day: a service that runs a scenario, and a timer
-    #[command(
-        after_help = "Example:\n  saltern drill schedule leader-crash --on-calendar 'Tue *-*-* 10:00' --confirm 4f1c2a90 --write /etc/systemd/system"
-    )]
+    #[command(after_help = "Example:\n  saltern drill schedule leader-crash --on-calendar 'Tue \
+                            *-*-* 10:00' --confirm 4f1c2a90 --write /etc/systemd/system")]
     Schedule(schedule::ScheduleArguments),
 }
 
@@ -82,14 +87,18 @@ fn load(wanted: &str) -> Result<Scenario, CliError> {
     let path = PathBuf::from(wanted);
     if !wanted.contains(['/', '.']) {
         let known: Vec<&str> = SHIPPED.iter().map(|(name, _)| *name).collect();
-        let message =
-            format!("there is no scenario {wanted:?}; there are {}, and files by their path", known.join(", "));
+        let message = format!(
+            "there is no scenario {wanted:?}; there are {}, and files by their path",
+            known.join(", ")
+        );
         return Err(CliError::Usage(message));
     }
     let refuse = |cause: String| CliError::Input { path: path.clone(), cause };
     let length = std::fs::metadata(&path).map_err(|error| refuse(error.to_string()))?.len();
     if length > FILE_BYTES_MAX {
-        return Err(refuse(format!("it has {length} bytes, a scenario has at most {FILE_BYTES_MAX}")));
+        return Err(refuse(format!(
+            "it has {length} bytes, a scenario has at most {FILE_BYTES_MAX}"
+        )));
     }
     let text = std::fs::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;
     scenario::parse(wanted, &text).map_err(usage)
@@ -99,14 +108,22 @@ fn load(wanted: &str) -> Result<Scenario, CliError> {
 fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
     let from_home = || {
         let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-        state.or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state")))
+        state.or_else(|| {
+            std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state"))
+        })
     };
-    given
-        .or_else(|| from_home().map(|state| state.join("saltern/drills")))
-        .ok_or_else(|| CliError::Usage("there is no HOME to keep reports in: name a directory with --reports DIR".into()))
+    given.or_else(|| from_home().map(|state| state.join("saltern/drills"))).ok_or_else(|| {
+        CliError::Usage(
+            "there is no HOME to keep reports in: name a directory with --reports DIR".into(),
+        )
+    })
 }
 
-fn show_reports(wanted: Option<&str>, reports: Option<PathBuf>, screen: &mut Screen) -> Result<u8, CliError> {
+fn show_reports(
+    wanted: Option<&str>,
+    reports: Option<PathBuf>,
+    screen: &mut Screen,
+) -> Result<u8, CliError> {
     let dir = reports_dir(reports)?;
     let mut found = report::all(&dir);
     let Some(wanted) = wanted else {
@@ -121,7 +138,10 @@ fn show_reports(wanted: Option<&str>, reports: Option<PathBuf>, screen: &mut Scr
         beginning => found.iter().position(|(_, report)| report.drill.starts_with(beginning)),
     };
     let Some(place) = place else {
-        screen.error(&format!("no run {wanted:?} is kept in {}: see `saltern drill report`", dir.display()))?;
+        screen.error(&format!(
+            "no run {wanted:?} is kept in {}: see `saltern drill report`",
+            dir.display()
+        ))?;
         return Ok(1);
     };
     let (path, report): (PathBuf, Report) = found.swap_remove(place);
@@ -146,6 +166,9 @@ mod tests {
         std::fs::write(&path, "id: mine\ntitel: x\n").expect("written");
         let wrong = load(&path).expect_err("wrong");
         assert_eq!(wrong.exit_code(), super::super::EXIT_USAGE);
-        assert!(wrong.to_string().contains("mine.yaml:2: ") && wrong.to_string().contains("titel"), "{wrong}");
+        assert!(
+            wrong.to_string().contains("mine.yaml:2: ") && wrong.to_string().contains("titel"),
+            "{wrong}"
+        );
     }
 }

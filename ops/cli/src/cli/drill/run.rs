@@ -32,7 +32,8 @@ const CONFIRM_DIGITS_MIN: usize = 8;
 pub struct RunArguments {
     /// A shipped scenario's name, or the path of a YAML file
     pub scenario: String,
-    /// The cluster's id (8 digits or more), to guard against drilling the wrong one; asked for on a terminal
+    /// The cluster's id (8 digits or more), to guard against drilling the wrong one; asked for on a
+    /// terminal
     #[arg(long, value_name = "CLUSTER-ID")]
     pub confirm: Option<String>,
     /// Only say what would be done
@@ -128,10 +129,14 @@ async fn prepare(
         .filter(|minion| minion.presence == Presence::Connected)
         .map(|minion| minion.id.to_string())
         .collect();
-    scene.sacrifice =
-        arguments.sacrifice.clone().filter(|name| minions.minions.iter().any(|minion| minion.id.as_str() == name));
+    scene.sacrifice = arguments
+        .sacrifice
+        .clone()
+        .filter(|name| minions.minions.iter().any(|minion| minion.id.as_str() == name));
     if let (Some(name), None) = (&arguments.sacrifice, &scene.sacrifice) {
-        return Err(CliError::Usage(format!("--sacrifice {name}: no minion of this name is accepted")));
+        return Err(CliError::Usage(format!(
+            "--sacrifice {name}: no minion of this name is accepted"
+        )));
     }
     let canaries = canaries(&scenario, arguments, connected, seed)?;
     let plan = plan(&scenario, &scene);
@@ -141,7 +146,12 @@ async fn prepare(
     } else {
         let lose = plan.offline.iter().cloned().collect::<Vec<_>>().join(",");
         let parameters = query(&[("lose", &lose)]);
-        clients.any().get::<Forecast>("/v1/cluster/forecast", &parameters).await.ok().map(|answer| answer.value)
+        clients
+            .any()
+            .get::<Forecast>("/v1/cluster/forecast", &parameters)
+            .await
+            .ok()
+            .map(|answer| answer.value)
     };
     let mut versions: BTreeMap<String, String> = status
         .members
@@ -149,7 +159,18 @@ async fn prepare(
         .map(|member| (member.name.clone(), member.version.clone().unwrap_or_else(|| "?".into())))
         .collect();
     versions.insert("saltern".into(), env!("CARGO_PKG_VERSION").into());
-    Ok(Prepared { clients, status, scenario, plan, floor, forecast, canaries, versions, digest, seed })
+    Ok(Prepared {
+        clients,
+        status,
+        scenario,
+        plan,
+        floor,
+        forecast,
+        canaries,
+        versions,
+        digest,
+        seed,
+    })
 }
 
 /// The named ones, or some that are drawn.
@@ -160,7 +181,9 @@ fn canaries(
     seed: u64,
 ) -> Result<Vec<String>, CliError> {
     if let Some(absent) = arguments.canaries.iter().find(|name| !connected.contains(name)) {
-        return Err(CliError::Usage(format!("--canaries {absent}: no minion of this name is connected")));
+        return Err(CliError::Usage(format!(
+            "--canaries {absent}: no minion of this name is connected"
+        )));
     }
     if !arguments.canaries.is_empty() {
         return Ok(arguments.canaries.clone());
@@ -172,11 +195,13 @@ fn canaries(
     Ok(connected)
 }
 
-/// A number for a name, another one for every seed (FNV-1a over both, stirred by the finalizer of splitmix64).
+/// A number for a name, another one for every seed (FNV-1a over both, stirred by the finalizer of
+/// splitmix64).
 fn drawn(seed: u64, name: &str) -> u64 {
     let all = seed.to_be_bytes().into_iter().chain(name.bytes());
-    let mut hash =
-        all.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+    let mut hash = all.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+    });
     hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ (hash >> 31)
@@ -189,7 +214,8 @@ fn confirm(cluster: &str, given: Option<&str>, screen: &mut Screen) -> Result<()
         Some(given) => given,
         None if std::io::stdin().is_terminal() => {
             screen.ask(&format!(
-                "This strikes the cluster {cluster}. Type its id ({CONFIRM_DIGITS_MIN} digits or more) to go on: "
+                "This strikes the cluster {cluster}. \
+                 Type its id ({CONFIRM_DIGITS_MIN} digits or more) to go on: "
             ))?;
             let mut line = String::new();
             std::io::stdin().lock().read_line(&mut line)?;
@@ -243,7 +269,12 @@ async fn perform(
     listening.abort();
     let Outcome { notes, aborted } = outcome;
     let took_ms = cast::millis(clock.monotonic().saturating_sub(began));
-    let findings = judge(&prepared.scenario.objectives, &notes, &prepared.plan.losing_minions, aborted.as_ref());
+    let findings = judge(
+        &prepared.scenario.objectives,
+        &notes,
+        &prepared.plan.losing_minions,
+        aborted.as_ref(),
+    );
     let aborted = aborted.map(|reason| reason.to_string());
     let cluster = prepared.status.cluster.to_string();
     let report = Report {
@@ -251,7 +282,9 @@ async fn perform(
         drill: id,
         started: started(wall_us),
         took_ms,
-        operator: std::env::var("SUDO_USER").or_else(|_| std::env::var("USER")).unwrap_or_else(|_| "?".into()),
+        operator: std::env::var("SUDO_USER")
+            .or_else(|_| std::env::var("USER"))
+            .unwrap_or_else(|_| "?".into()),
         previous: report::previous(reports, &prepared.scenario.id, &cluster),
         cluster,
         follow_ups: report::follow_ups(&findings, aborted.as_deref()),
@@ -270,22 +303,33 @@ async fn perform(
     finish(&report, &notes, reports, screen)
 }
 
-/// Has every master keep the report, so that it is read where people look. What a master does not take is in the directory.
+/// Has every master keep the report, so that it is read where people look. What a master does not
+/// take is in the directory.
 async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
     let path = format!("/v1/drills/{}", report.name());
     let brief = report.brief();
     for name in clients.names() {
         let mut client = clients.client(&name);
-        if let Err(error) = within(ANSWER_WITHIN, client.post::<_, ReportSummary>(&path, &brief)).await {
+        if let Err(error) =
+            within(ANSWER_WITHIN, client.post::<_, ReportSummary>(&path, &brief)).await
+        {
             // Stderr may be closed.
             let _ = screen.warn(&format!("{name} does not keep the report: {error}"));
         }
     }
 }
 
-fn finish(report: &Report, notes: &[Note], reports: &std::path::Path, screen: &mut Screen) -> Result<u8, CliError> {
+fn finish(
+    report: &Report,
+    notes: &[Note],
+    reports: &std::path::Path,
+    screen: &mut Screen,
+) -> Result<u8, CliError> {
     let dir = report::write(reports, report, notes).map_err(|error| {
-        CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", reports.display())))
+        CliError::Output(std::io::Error::new(
+            error.kind(),
+            format!("{}: {error}", reports.display()),
+        ))
     })?;
     screen.show(&shown::Shown(report.clone()))?;
     // If stderr is closed, the exit code still gives the verdict.
@@ -298,8 +342,8 @@ fn started(wall_us: u64) -> String {
     jiff::Timestamp::from_second(seconds).map_or_else(|_| "?".into(), |time| time.to_string())
 }
 
-/// Cancels `interrupted` when the operator presses Ctrl-C or goes away, or the system asks this program to end. The operator
-/// is told that the undo comes first.
+/// Cancels `interrupted` when the operator presses Ctrl-C or goes away, or the system asks this
+/// program to end. The operator is told that the undo comes first.
 async fn listen(mut asked: AskedToEnd, interrupted: CancellationToken) {
     loop {
         asked.await;
@@ -327,13 +371,15 @@ mod tests {
             reports: None,
         };
         let connected: Vec<String> = (0..20).map(|number| format!("m{number}")).collect();
-        let draw = |seed| canaries(&scenario, &arguments(&[]), connected.clone(), seed).expect("drawn");
+        let draw =
+            |seed| canaries(&scenario, &arguments(&[]), connected.clone(), seed).expect("drawn");
         assert_eq!((draw(1), draw(1).len()), (draw(1), 3));
         let all: std::collections::BTreeSet<String> = (0..40).flat_map(draw).collect();
         assert!(all.len() > 10 && !all.contains("m5"), "{all:?}");
         let named = canaries(&scenario, &arguments(&["m7"]), connected.clone(), 1).expect("named");
         assert_eq!(named, ["m7"]);
-        let absent = canaries(&scenario, &arguments(&["x"]), connected, 1).expect_err("absent").to_string();
+        let absent =
+            canaries(&scenario, &arguments(&["x"]), connected, 1).expect_err("absent").to_string();
         assert!(absent.contains("--canaries x"), "{absent}");
     }
 
@@ -343,9 +389,12 @@ mod tests {
         let mut asked = |given| confirm("4f1c2a90b7d3", Some(given), &mut screen).is_ok();
         assert!(asked("4f1c2a90") && asked("4f1c2a90b7d3"));
         assert!(!asked("4f1c") && !asked("") && !asked("4f1c2a91") && !asked("4f1c2a90b7d35"));
-        let wrong = confirm("4f1c2a90b7d3", Some("00000000"), &mut screen).expect_err("another one").to_string();
+        let wrong = confirm("4f1c2a90b7d3", Some("00000000"), &mut screen)
+            .expect_err("another one")
+            .to_string();
         assert!(
-            wrong.contains("this is the cluster 4f1c2a90b7d3, not") && wrong.contains("nothing was done"),
+            wrong.contains("this is the cluster 4f1c2a90b7d3, not")
+                && wrong.contains("nothing was done"),
             "{wrong}"
         );
     }

@@ -1,5 +1,5 @@
-//! `saltern drill schedule`: game days, by systemd's timers. They survive reboots, say when they run next, and leave a log; a
-//! clock inside this program would do none of that.
+//! `saltern drill schedule`: game days, by systemd's timers. They survive reboots, say when they
+//! run next, and leave a log; a clock inside this program would do none of that.
 
 use super::load;
 use crate::cli::CliError;
@@ -45,7 +45,11 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
     let scenario = load(&arguments.scenario)?;
     let words = [&arguments.scenario, &arguments.on_calendar, &arguments.confirm, &arguments.user];
     let others = arguments.servers.iter().chain(&arguments.sacrifice);
-    if let Some(word) = words.into_iter().chain(others).find(|word| word.contains(['\n', '\r', '%', '$', '"', '\\'])) {
+    if let Some(word) = words
+        .into_iter()
+        .chain(others)
+        .find(|word| word.contains(['\n', '\r', '%', '$', '"', '\\']))
+    {
         return Err(CliError::Usage(format!(
             "{word:?} cannot stand in a unit: line ends, quotes and % mean something there"
         )));
@@ -66,11 +70,16 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
             for (file, text) in &units {
                 let path = dir.join(file);
                 std::fs::write(&path, text).map_err(|error| {
-                    CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+                    CliError::Output(std::io::Error::new(
+                        error.kind(),
+                        format!("{}: {error}", path.display()),
+                    ))
                 })?;
                 screen.note(&format!("wrote {}", path.display()))?;
             }
-            screen.note(&format!("Switch it on: systemctl daemon-reload && systemctl enable --now {name}.timer"))?;
+            screen.note(&format!(
+                "Switch it on: systemctl daemon-reload && systemctl enable --now {name}.timer"
+            ))?;
         }
     }
     Ok(0)
@@ -83,22 +92,40 @@ fn service(arguments: &ScheduleArguments, title: &str) -> String {
         .map(|servers| format!("Environment=\"SALTERN_SERVER={servers}\"\n"))
         .unwrap_or_default();
     format!(
-        "[Unit]\nDescription=Saltern drill: {title}\nDocumentation=man:saltern(1)\n\n[Service]\nType=oneshot\nUser={user}\n{servers}\
-         Environment=SALTERN_DRILL_REPORTS=/var/lib/saltern-drills\nStateDirectory=saltern-drills\n\
+        "[Unit]\n\
+         Description=Saltern drill: {title}\n\
+         Documentation=man:saltern(1)\n\n\
+         [Service]\n\
+         Type=oneshot\n\
+         User={user}\n\
+         {servers}Environment=SALTERN_DRILL_REPORTS=/var/lib/saltern-drills\n\
+         StateDirectory=saltern-drills\n\
          ExecStart=\"{program}\" drill run \"{scenario}\" --confirm {confirm}{sacrifice}\n\
-         # SIGTERM breaks a drill off and undoes it; that takes its time.\nTimeoutStartSec=1h\nTimeoutStopSec=5min\n",
+         # SIGTERM breaks a drill off and undoes it; that takes its time.\n\
+         TimeoutStartSec=1h\n\
+         TimeoutStopSec=5min\n",
         user = arguments.user,
         program = arguments.program.display(),
         scenario = arguments.scenario,
         confirm = arguments.confirm,
-        sacrifice = arguments.sacrifice.as_ref().map(|minion| format!(" --sacrifice \"{minion}\"")).unwrap_or_default(),
+        sacrifice = arguments
+            .sacrifice
+            .as_ref()
+            .map(|minion| format!(" --sacrifice \"{minion}\""))
+            .unwrap_or_default(),
     )
 }
 
 fn timer(arguments: &ScheduleArguments, title: &str) -> String {
     format!(
-        "[Unit]\nDescription=Saltern drill: {title}\n\n[Timer]\nOnCalendar={}\n\
-         # A drill that was missed is not made up for: no operator expects it then.\nPersistent=false\n\n[Install]\nWantedBy=timers.target\n",
+        "[Unit]\n\
+         Description=Saltern drill: {title}\n\n\
+         [Timer]\n\
+         OnCalendar={}\n\
+         # A drill that was missed is not made up for: no operator expects it then.\n\
+         Persistent=false\n\n\
+         [Install]\n\
+         WantedBy=timers.target\n",
         arguments.on_calendar
     )
 }
@@ -126,14 +153,17 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut screen = Screen::standard(Format::Nested, ColorWhen::Never);
         assert_eq!(run(&arguments(dir.path().into()), &mut screen).expect("written"), 0);
-        let service = std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.service")).expect("there");
+        let service =
+            std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.service"))
+                .expect("there");
         for words in [
             "drill run \"leader-crash\" --confirm 4f1c2a90 --sacrifice \"web-9\"",
             "SALTERN_SERVER=https://m1:4511,https://m2:4511",
         ] {
             assert!(service.contains(words), "{service}");
         }
-        let timer = std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.timer")).expect("there");
+        let timer = std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.timer"))
+            .expect("there");
         assert!(timer.contains("OnCalendar=Tue *-*-* 10:00\n"), "{timer}");
     }
 
@@ -142,9 +172,19 @@ mod tests {
         let mut screen = Screen::standard(Format::Nested, ColorWhen::Never);
         let mut wrong = arguments("/nowhere".into());
         wrong.confirm = "4f1c2a90\nExecStart=/bin/false".into();
-        assert!(run(&wrong, &mut screen).expect_err("refused").to_string().contains("cannot stand in a unit"));
+        assert!(
+            run(&wrong, &mut screen)
+                .expect_err("refused")
+                .to_string()
+                .contains("cannot stand in a unit")
+        );
         let mut near = arguments("/nowhere".into());
         near.scenario = "drills/mine.yaml".into();
-        assert!(run(&near, &mut screen).expect_err("refused").to_string().contains("name the file absolutely"));
+        assert!(
+            run(&near, &mut screen)
+                .expect_err("refused")
+                .to_string()
+                .contains("name the file absolutely")
+        );
     }
 }

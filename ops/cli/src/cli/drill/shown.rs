@@ -34,7 +34,8 @@ impl Page for Listed {
     fn table(&self) -> Table {
         let mut table = Table::new(&["SCENARIO", "DRILL", "WHAT", "WRITE GAP", "MINION GAP P99"]);
         for scenario in &self.0 {
-            let minions = scenario.objectives.minion_gap_p99_ms.map(|ms| format!("≤ {}", human_millis(ms)));
+            let minions =
+                scenario.objectives.minion_gap_p99_ms.map(|ms| format!("≤ {}", human_millis(ms)));
             table.row([
                 scenario.id.clone(),
                 scenario.drill.clone().unwrap_or_default(),
@@ -63,14 +64,23 @@ impl Planned {
         let plan = &self.plan;
         let scenario = &self.scenario;
         let head = |text: &str| style::paint(HEAD, text);
-        let mut out = format!("{} ({}) on the cluster {}\n", head(&scenario.title), scenario.id, self.cluster);
+        let mut out = format!(
+            "{} ({}) on the cluster {}\n",
+            head(&scenario.title),
+            scenario.id,
+            self.cluster
+        );
         let mut say = |what: &str, words: String| {
             // Writing into a text cannot fail.
             let _ = writeln!(out, "{:<16}{words}", format!("{what}:"));
         };
         say("expected", scenario.hypothesis.clone());
         for (place, step) in plan.steps.iter().enumerate() {
-            let at = step.at_ms.filter(|at| *at > 0).map(|at| format!(" (at {})", human_millis(at))).unwrap_or_default();
+            let at = step
+                .at_ms
+                .filter(|at| *at > 0)
+                .map(|at| format!(" (at {})", human_millis(at)))
+                .unwrap_or_default();
             say(&format!("step {}", place + 1), format!("{}{at}", step.description));
         }
         let gone: Vec<&str> = plan.offline.iter().map(String::as_str).collect();
@@ -80,26 +90,48 @@ impl Planned {
             let (left, majority) = plan.voters_left;
             say(
                 "takes away",
-                format!("{} at one time; {left} voters are left, {majority} are a majority", gone.join(", ")),
+                format!(
+                    "{} at one time; {left} voters are left, {majority} are a majority",
+                    gone.join(", ")
+                ),
             );
         }
-        match self.forecast.as_ref().map(|forecast| (forecast.write_gap_ms, forecast.minions_moved)) {
+        match self.forecast.as_ref().map(|forecast| (forecast.write_gap_ms, forecast.minions_moved))
+        {
             None => {}
-            Some((None, moved)) => say("forecast", format!("writes stop until they are back; {moved} minions move")),
+            Some((None, moved)) => {
+                say("forecast", format!("writes stop until they are back; {moved} minions move"))
+            }
             Some((Some((from, to)), moved)) => {
-                say("forecast", format!("no writes for {} to {}; {moved} minions move", human_millis(from), human_millis(to)));
+                say(
+                    "forecast",
+                    format!(
+                        "no writes for {} to {}; {moved} minions move",
+                        human_millis(from),
+                        human_millis(to)
+                    ),
+                );
             }
         }
-        let minions = scenario.objectives.minion_gap_p99_ms.map(|ms| format!(", minion gap p99 ≤ {}", human_millis(ms)));
+        let minions = scenario
+            .objectives
+            .minion_gap_p99_ms
+            .map(|ms| format!(", minion gap p99 ≤ {}", human_millis(ms)));
         let gap = human_millis(scenario.objectives.write_gap_ms);
         let lost = scenario.objectives.lost;
         let duplicated = scenario.objectives.duplicated;
         say(
             "objectives",
-            format!("write gap ≤ {gap}{}, lost ≤ {lost}, duplicated ≤ {duplicated}", minions.unwrap_or_default()),
+            format!(
+                "write gap ≤ {gap}{}, lost ≤ {lost}, duplicated ≤ {duplicated}",
+                minions.unwrap_or_default()
+            ),
         );
         match self.canaries.as_slice() {
-            [] => say("canaries", style::paint(WARN, "none: no minion is connected, so no job is watched")),
+            [] => say(
+                "canaries",
+                style::paint(WARN, "none: no minion is connected, so no job is watched"),
+            ),
             canaries => say("canaries", canaries.join(", ")),
         }
         for refused in &plan.refused {
@@ -122,7 +154,12 @@ impl Page for Planned {
         let mut table = Table::new(&["STEP", "AT", "FOR", "WHAT"]);
         for (place, step) in self.plan.steps.iter().enumerate() {
             let at = step.at_ms.map(human_millis).unwrap_or_default();
-            table.row([(place + 1).to_string(), at, human_millis(step.for_ms), step.description.clone()]);
+            table.row([
+                (place + 1).to_string(),
+                at,
+                human_millis(step.for_ms),
+                step.description.clone(),
+            ]);
         }
         for refused in &self.plan.refused {
             table.note(format!("not allowed: {refused}"));
@@ -165,7 +202,8 @@ impl Page for Shown {
             say(&held.name, &format!("{} ({}) {met}", held.measured, held.objective));
         }
         let recovery = findings.recovery;
-        let part = |what: &str, ms: Option<u64>| ms.map(|ms| format!("{what} {}", human_millis(ms)));
+        let part =
+            |what: &str, ms: Option<u64>| ms.map(|ms| format!("{what} {}", human_millis(ms)));
         let parts = [
             part("noticed after", recovery.detect_ms),
             part("elected after", recovery.elect_ms),
@@ -181,17 +219,28 @@ impl Page for Shown {
         }
         if let Some(previous) = &report.previous {
             let gap = human_millis(previous.write_gap_ms);
-            say("last time", &format!("{}, write gap {gap} ({})", previous.verdict, previous.started));
+            say(
+                "last time",
+                &format!("{}, write gap {gap} ({})", previous.verdict, previous.started),
+            );
         }
         let counts = &findings.counts;
         say(
             "checked",
             &format!(
-                "{} writes against {} confirmed reads, {} jobs with {} of {} returns ({} never ran)",
-                counts.writes, counts.reads, counts.jobs, counts.returned, counts.returns_due, counts.not_run
+                "{} writes against {} confirmed reads, {} jobs with {} of {} returns ({} never \
+                 ran)",
+                counts.writes,
+                counts.reads,
+                counts.jobs,
+                counts.returned,
+                counts.returns_due,
+                counts.not_run
             ),
         );
-        for words in findings.lost.1.iter().chain(&findings.duplicated.1).chain(&findings.violations) {
+        for words in
+            findings.lost.1.iter().chain(&findings.duplicated.1).chain(&findings.violations)
+        {
             say("FOUND", &style::paint(BAD, &style::clean(words)));
         }
         for words in &findings.unknown {
@@ -207,7 +256,12 @@ impl Page for Shown {
         let mut table = Table::new(&["OBJECTIVE", "WANTED", "MEASURED", "MET"]);
         for held in &self.0.findings.objectives {
             let met = held.met.map_or("unknown", |met| if met { "yes" } else { "NO" });
-            table.row([held.name.clone(), held.objective.clone(), held.measured.clone(), met.into()]);
+            table.row([
+                held.name.clone(),
+                held.objective.clone(),
+                held.measured.clone(),
+                met.into(),
+            ]);
         }
         table.note(format!("{}: {}", self.0.scenario.title, self.0.findings.verdict.name()));
         table
@@ -244,8 +298,16 @@ impl Page for Runs {
     }
 
     fn table(&self) -> Table {
-        let mut table =
-            Table::new(&["RUN", "STARTED", "SCENARIO", "VERDICT", "WRITE GAP", "MINION GAP P99", "LOST", "DUPLICATED"]);
+        let mut table = Table::new(&[
+            "RUN",
+            "STARTED",
+            "SCENARIO",
+            "VERDICT",
+            "WRITE GAP",
+            "MINION GAP P99",
+            "LOST",
+            "DUPLICATED",
+        ]);
         for (_, report) in &self.0 {
             let findings = &report.findings;
             table.row([

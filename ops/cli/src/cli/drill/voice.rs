@@ -1,6 +1,7 @@
 //! What an operator sees while a drill runs: what is done, and one line about how it is going.
 //!
-//! **Invariant.** A drill goes on without its output: a closed terminal or pipe does not interrupt the undo.
+//! **Invariant.** A drill goes on without its output: a closed terminal or pipe does not interrupt
+//! the undo.
 
 use saltern_drill::conduct::Voice;
 use saltern_drill::note::{Note, Phase};
@@ -148,7 +149,11 @@ impl Going {
         let with = self.with.values().filter(|masters| !masters.is_empty()).count();
         let _ = write!(words, " · {with} of {} minions with a master", self.with.len());
         if !self.silent.is_empty() {
-            let _ = write!(words, " · silent: {}", self.silent.iter().cloned().collect::<Vec<_>>().join(", "));
+            let _ = write!(
+                words,
+                " · silent: {}",
+                self.silent.iter().cloned().collect::<Vec<_>>().join(", ")
+            );
         }
         words
     }
@@ -163,17 +168,42 @@ mod tests {
     fn the_line_says_what_matters_in_an_outage() {
         let mut going = Going::default();
         going.see(&Note::Phase { at_ms: 0, phase: Phase::Injection });
-        for (at_ms, end) in [(1_000, End::Done), (1_100, End::Done), (2_000, End::Refused("no quorum".into()))] {
+        for (at_ms, end) in
+            [(1_000, End::Done), (1_100, End::Done), (2_000, End::Refused("no quorum".into()))]
+        {
             let master = "m1".to_owned();
-            going.see(&Note::Write { master, began_ms: at_ms, ended_ms: at_ms, value: 1, end, entry: None });
+            going.see(&Note::Write {
+                master,
+                began_ms: at_ms,
+                ended_ms: at_ms,
+                value: 1,
+                end,
+                entry: None,
+            });
         }
-        going.see(&Note::Moved { at_ms: 1, minion: "web-1".into(), master: "m1".into(), attached: true });
-        going.see(&Note::Moved { at_ms: 2, minion: "web-2".into(), master: "m2".into(), attached: true });
-        going.see(&Note::Moved { at_ms: 3, minion: "web-2".into(), master: "m2".into(), attached: false });
+        going.see(&Note::Moved {
+            at_ms: 1,
+            minion: "web-1".into(),
+            master: "m1".into(),
+            attached: true,
+        });
+        going.see(&Note::Moved {
+            at_ms: 2,
+            minion: "web-2".into(),
+            master: "m2".into(),
+            attached: true,
+        });
+        going.see(&Note::Moved {
+            at_ms: 3,
+            minion: "web-2".into(),
+            master: "m2".into(),
+            attached: false,
+        });
         going.see(&Note::Silent { at_ms: 3, master: "m2".into() });
         assert_eq!(
             going.words(2_600),
-            "injection: 1 writes/s, 1 failed, NO WRITE for 1.5 s · no leader seen · 1 of 2 minions with a master · silent: m2"
+            "injection: 1 writes/s, 1 failed, NO WRITE for 1.5 s · no leader seen · 1 of 2 minions \
+             with a master · silent: m2"
         );
     }
 }

@@ -26,8 +26,12 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Verbs over files and pillar trees.
 #[derive(Debug, clap::Subcommand)]
 pub enum FilesCommand {
-    /// Make a directory a new revision on every master, in place of the directory that was pushed before
-    #[command(after_help = "Examples:\n  saltern files push ./salt\n  saltern files push ./pillar --pillar --env dev")]
+    /// Make a directory a new revision on every master, in place of the directory that was pushed
+    /// before
+    #[command(
+        after_help = "Examples:\n  saltern files push ./salt\n  saltern files push ./pillar \
+                            --pillar --env dev"
+    )]
     Push(push::PushArguments),
     /// Show the environments, their sources, and the masters that have them
     #[command(after_help = "Example:\n  saltern files environments -o table")]
@@ -109,7 +113,8 @@ impl Which {
 
     /// As query parameters, with those of `more` that have a value.
     fn query(&self, more: &[(&str, Option<String>)]) -> String {
-        let mut parameters = vec![("tree", self.tree().as_str()), ("environment", self.environment.as_str())];
+        let mut parameters =
+            vec![("tree", self.tree().as_str()), ("environment", self.environment.as_str())];
         parameters.extend(more.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
         query(&parameters)
     }
@@ -126,7 +131,9 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
         FilesCommand::Environments => {
             let page = Environments(environments(session).await?);
             if page.0.is_empty() && session.screen.format().is_for_people() {
-                session.screen.note("There are no files yet: `saltern files push DIR` brings some.")?;
+                session
+                    .screen
+                    .note("There are no files yet: `saltern files push DIR` brings some.")?;
             }
             session.screen.show(&page)?;
         }
@@ -140,7 +147,10 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
         FilesCommand::Diff { from, to, which } => {
             let to = pinned(&which.query(&[]), to, session).await?;
             let parameters = which.query(&[("from", from), ("to", Some(to))]);
-            let page = Changes(read_pages("diff", &parameters, |change: &FileChange| &change.path, session).await?);
+            let page = Changes(
+                read_pages("diff", &parameters, |change: &FileChange| &change.path, session)
+                    .await?,
+            );
             session.screen.show(&page)?;
         }
         FilesCommand::Log(which) => {
@@ -154,10 +164,15 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             return Ok(u8::from(!is_current));
         }
         FilesCommand::Remove { source, yes, which } => {
-            let request = RemoveSources { tree: which.tree(), environment: which.environment, source };
+            let request =
+                RemoveSources { tree: which.tree(), environment: which.environment, source };
             if !yes {
-                let what = source.map_or("every source".into(), |kind| format!("the source {}", kind.as_str()));
-                session.confirm(&format!("This removes {what} of {}/{}.", request.tree, request.environment))?;
+                let what = source
+                    .map_or("every source".into(), |kind| format!("the source {}", kind.as_str()));
+                session.confirm(&format!(
+                    "This removes {what} of {}/{}.",
+                    request.tree, request.environment
+                ))?;
             }
             let answer = session.client.post("/v1/files/remove", &request).await?;
             tell(&session.fresh(answer)?, session)?;
@@ -175,7 +190,8 @@ pub(crate) async fn environments(session: &mut Session) -> Result<Vec<Environmen
 pub(crate) async fn update(session: &mut Session) -> Result<bool, CliError> {
     // This finds a master that answers.
     environments(session).await?;
-    let problems: Vec<String> = session.client.upload("/v1/files/update", tokio::io::empty()).await?.value;
+    let problems: Vec<String> =
+        session.client.upload("/v1/files/update", tokio::io::empty()).await?.value;
     problems.iter().try_for_each(|problem| session.screen.error(&clean(problem)))?;
     Ok(problems.is_empty())
 }
@@ -196,8 +212,13 @@ pub(crate) async fn list(
     .await
 }
 
-/// Returns `revision`, or else the current revision of the environment, so that all pages come from the same one.
-async fn pinned(parameters: &str, revision: Option<String>, session: &mut Session) -> Result<String, CliError> {
+/// Returns `revision`, or else the current revision of the environment, so that all pages come from
+/// the same one.
+async fn pinned(
+    parameters: &str,
+    revision: Option<String>,
+    session: &mut Session,
+) -> Result<String, CliError> {
     if let Some(revision) = revision {
         return Ok(revision);
     }
@@ -241,7 +262,10 @@ async fn show(parameters: &str, session: &mut Session) -> Result<(), CliError> {
             Ok(Some(Ok(piece))) => session.screen.bytes(&piece)?,
             Ok(None) => return Ok(()),
             Ok(Some(Err(_))) | Err(_) => {
-                let failure = ApiError::new(ApiErrorCode::Busy, "the file broke off before its end: try again");
+                let failure = ApiError::new(
+                    ApiErrorCode::Busy,
+                    "the file broke off before its end: try again",
+                );
                 return Err(ClientError::Refused { failure }.into());
             }
         }
@@ -255,5 +279,6 @@ fn tell(pushed: &Pushed, session: &mut Session) -> Result<(), CliError> {
 
 fn source_kind() -> impl TypedValueParser<Value = SourceKind> {
     let kinds = [SourceKind::Directory, SourceKind::Push, SourceKind::Roots, SourceKind::Remote];
-    PossibleValuesParser::new(kinds.map(SourceKind::as_str)).try_map(|name| serde_json::from_value(name.into()))
+    PossibleValuesParser::new(kinds.map(SourceKind::as_str))
+        .try_map(|name| serde_json::from_value(name.into()))
 }

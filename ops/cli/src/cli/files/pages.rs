@@ -24,7 +24,12 @@ impl Page for Pushed {
     fn table(&self) -> Table {
         let mut table = Table::new(&["TREE", "ENVIRONMENT", "REVISION", "CHANGED"]);
         let revision = self.commit.map(|commit| commit.short()).unwrap_or_default();
-        table.row([self.tree.to_string(), self.environment.to_string(), revision, self.changed.to_string()]);
+        table.row([
+            self.tree.to_string(),
+            self.environment.to_string(),
+            revision,
+            self.changed.to_string(),
+        ]);
         table
     }
 }
@@ -41,31 +46,49 @@ impl Page for Environments {
     fn nested(&self) -> String {
         let mut text = String::new();
         for EnvironmentView { tree, name, current, masters } in &self.0 {
-            let holders = if masters.is_empty() { "no master that answers".into() } else { clean(&masters.join(", ")) };
+            let holders = if masters.is_empty() {
+                "no master that answers".into()
+            } else {
+                clean(&masters.join(", "))
+            };
             text += &format!(
                 "{}: revision {}, on {holders}\n",
                 paint(KEY, &format!("{tree}/{name}")),
                 current.commit.short()
             );
-            text.extend(current.sources.iter().map(|source| format!("    {}\n", clean(&source_line(source)))));
+            text.extend(
+                current
+                    .sources
+                    .iter()
+                    .map(|source| format!("    {}\n", clean(&source_line(source)))),
+            );
         }
         text
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["TREE", "ENVIRONMENT", "REVISION", "SINCE", "SOURCES", "MASTERS"]);
+        let mut table =
+            Table::new(&["TREE", "ENVIRONMENT", "REVISION", "SINCE", "SOURCES", "MASTERS"]);
         for EnvironmentView { tree, name, current, masters } in &self.0 {
             let kinds: Vec<_> = current.sources.iter().map(|source| source.kind.as_str()).collect();
             let revision = current.commit.short();
             let since = current.time.to_string();
-            table.row([tree.to_string(), name.to_string(), revision, since, kinds.join(","), masters.join(",")]);
+            table.row([
+                tree.to_string(),
+                name.to_string(),
+                revision,
+                since,
+                kinds.join(","),
+                masters.join(","),
+            ]);
         }
         table
     }
 }
 
 fn source_line(source: &Source) -> String {
-    let commit = source.commit.map(|commit| format!(" at commit {}", commit.short())).unwrap_or_default();
+    let commit =
+        source.commit.map(|commit| format!(" at commit {}", commit.short())).unwrap_or_default();
     let master = source.master.as_ref().map(|master| format!(" on {master}")).unwrap_or_default();
     format!("{:6}  {}{commit}{master}", source.kind.as_str(), source.name)
 }
@@ -80,13 +103,20 @@ impl Page for Listing {
     }
 
     fn nested(&self) -> String {
-        self.0.iter().map(|file| clean(&file.path) + if file.size.is_some() { "\n" } else { "/\n" }).collect()
+        self.0
+            .iter()
+            .map(|file| clean(&file.path) + if file.size.is_some() { "\n" } else { "/\n" })
+            .collect()
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["MODE", "BYTES", "PATH"]);
         for FileView { path, size, mode, .. } in &self.0 {
-            table.row([mode.clone(), size.map_or("directory".into(), |size| size.to_string()), path.clone()]);
+            table.row([
+                mode.clone(),
+                size.map_or("directory".into(), |size| size.to_string()),
+                path.clone(),
+            ]);
         }
         table
     }
@@ -105,10 +135,17 @@ impl Page for Changes {
         let mut text = String::new();
         for change in &self.0 {
             text += &format!("{}: {}\n", paint(HEAD, &clean(&change.path)), summary(change));
-            for line in change.diff.as_deref().unwrap_or("(not compared: binary, large, or one of very many)").lines() {
-                let marked =
-                    [('+', TEXT), ('-', BAD), ('@', KEY)].into_iter().find(|(mark, _)| line.starts_with(*mark));
-                text += &format!("{}\n", paint(marked.map_or(PLAIN, |(_, style)| style), &clean(line)));
+            for line in change
+                .diff
+                .as_deref()
+                .unwrap_or("(not compared: binary, large, or one of very many)")
+                .lines()
+            {
+                let marked = [('+', TEXT), ('-', BAD), ('@', KEY)]
+                    .into_iter()
+                    .find(|(mark, _)| line.starts_with(*mark));
+                text +=
+                    &format!("{}\n", paint(marked.map_or(PLAIN, |(_, style)| style), &clean(line)));
             }
         }
         text
@@ -127,7 +164,9 @@ fn summary(change: &FileChange) -> String {
     match (&change.old, &change.new) {
         (None, _) => "added".into(),
         (_, None) => "removed".into(),
-        (Some(old), Some(new)) if old.mode != new.mode => clean(&format!("changed, mode {} to {}", old.mode, new.mode)),
+        (Some(old), Some(new)) if old.mode != new.mode => {
+            clean(&format!("changed, mode {} to {}", old.mode, new.mode))
+        }
         (Some(_), Some(_)) => "changed".into(),
     }
 }

@@ -1,4 +1,5 @@
-//! `saltern files push`: hashes a directory here, and sends a master the objects that it lacks. It needs no git.
+//! `saltern files push`: hashes a directory here, and sends a master the objects that it lacks. It
+//! needs no git.
 
 use super::Which;
 use crate::cli::{CliError, Session};
@@ -45,9 +46,13 @@ struct Push {
 }
 
 /// Pushes, and goes on at the next master if one fails.
-pub(super) async fn run(arguments: PushArguments, session: &mut Session) -> Result<Pushed, CliError> {
+pub(super) async fn run(
+    arguments: PushArguments,
+    session: &mut Session,
+) -> Result<Pushed, CliError> {
     let PushArguments { dir: path, message, exclude, link_target, which } = arguments;
-    let subject = message.unwrap_or_else(|| path.canonicalize().as_ref().unwrap_or(&path).display().to_string());
+    let subject = message
+        .unwrap_or_else(|| path.canonicalize().as_ref().unwrap_or(&path).display().to_string());
     let links = links(vec![path.clone()], link_target)?;
     let dir = Directory { path, ignored: exclude, links, private: Vec::new() };
     let scan = dir.scan().map_err(|error| unreadable(&dir, &error))?;
@@ -78,10 +83,16 @@ impl Push {
     async fn offer(&self, session: &mut Session) -> Result<PushNeeds, CliError> {
         let mut needs = PushNeeds { missing: Vec::new(), replaces: None };
         for ids in self.hashed.ids().chunks(OFFERED_MAX) {
-            let offer =
-                PushOffer { tree: self.which.tree(), environment: self.which.environment.clone(), ids: ids.into() };
-            let part: PushNeeds =
-                session.client.query("/v1/files/offer", &crate::output::document(&offer)).await?.value;
+            let offer = PushOffer {
+                tree: self.which.tree(),
+                environment: self.which.environment.clone(),
+                ids: ids.into(),
+            };
+            let part: PushNeeds = session
+                .client
+                .query("/v1/files/offer", &crate::output::document(&offer))
+                .await?
+                .value;
             needs.missing.extend(part.missing);
             needs.replaces = part.replaces;
         }
@@ -102,9 +113,10 @@ impl Push {
             ("subject", Some(self.subject.clone())),
         ]);
         let kib = self.hashed.bytes_of(&missing).div_ceil(1024);
-        session
-            .screen
-            .progress(&format!("sending {kib} KiB to {}, and from there to a majority", session.client.server()))?;
+        session.screen.progress(&format!(
+            "sending {kib} KiB to {}, and from there to a majority",
+            session.client.server()
+        ))?;
         let (body, writer) = tokio::io::duplex(BUFFER_BYTES);
         let push = Arc::clone(self);
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(writer));
@@ -116,16 +128,20 @@ impl Push {
         let answer = session.client.upload(&format!("/v1/files/push?{parameters}"), body).await;
         session.screen.progress("")?;
         match (answer, reading.await) {
-            (Err(_), Ok(Err(error @ RepositoryError::Refused(_)))) => Err(unreadable(&self.dir, &error)),
+            (Err(_), Ok(Err(error @ RepositoryError::Refused(_)))) => {
+                Err(unreadable(&self.dir, &error))
+            }
             (answer, _) => session.fresh(answer?),
         }
     }
 }
 
-/// Where the links in the directories `roots` may lead. `targets` are the values of `--link-target`, which have to exist.
+/// Where the links in the directories `roots` may lead. `targets` are the values of
+/// `--link-target`, which have to exist.
 pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links, CliError> {
     for path in &targets {
-        std::fs::metadata(path).map_err(|error| CliError::Input { path: path.clone(), cause: error.to_string() })?;
+        std::fs::metadata(path)
+            .map_err(|error| CliError::Input { path: path.clone(), cause: error.to_string() })?;
     }
     for root in &roots {
         refuse_link_to_elsewhere(root, &targets)?;
@@ -133,10 +149,12 @@ pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links,
     Ok(Links { roots, targets, option: "--link-target" })
 }
 
-/// Refuses `root` if it is a link that does not lead to one of `targets`, or to something below the directory that holds it.
+/// Refuses `root` if it is a link that does not lead to one of `targets`, or to something below the
+/// directory that holds it.
 ///
-/// In an unpacked archive or a CI artifact, the named directory itself may be a link that came with a commit. That link belongs
-/// to the user who pushes, and no checkout is around it, so nothing else tells it from a link that the user has made.
+/// In an unpacked archive or a CI artifact, the named directory itself may be a link that came with
+/// a commit. That link belongs to the user who pushes, and no checkout is around it, so nothing
+/// else tells it from a link that the user has made.
 fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliError> {
     // Collecting the components drops a trailing slash, with which the link would be followed.
     let link: PathBuf = root.components().collect();
@@ -148,14 +166,17 @@ fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliE
 
     let holder = Path::new(".").join(&link).parent().and_then(|holder| holder.canonicalize().ok());
     let stays_below = holder.is_some_and(|holder| real.starts_with(&holder) && real != holder);
-    let is_named =
-        targets.iter().filter_map(|target| target.canonicalize().ok()).any(|target| real.starts_with(target));
+    let is_named = targets
+        .iter()
+        .filter_map(|target| target.canonicalize().ok())
+        .any(|target| real.starts_with(target));
     if stays_below || is_named {
         return Ok(());
     }
 
     let cause = format!(
-        "it links to {}, which is outside the tree: name that path instead, or allow it with --link-target",
+        "it links to {}, which is outside the tree: name that path instead, \
+         or allow it with --link-target",
         real.display()
     );
     Err(CliError::Input { path: root.into(), cause })
@@ -164,7 +185,8 @@ fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliE
 /// Whether another master may do better.
 fn may_pass(error: &CliError) -> bool {
     use ApiErrorCode::{Busy, Internal, NoQuorum, Unknown};
-    matches!(error, CliError::Client(_)) && matches!(error.refusal(), None | Some(Busy | Internal | NoQuorum | Unknown))
+    matches!(error, CliError::Client(_))
+        && matches!(error.refusal(), None | Some(Busy | Internal | NoQuorum | Unknown))
 }
 
 fn unreadable(dir: &Directory, error: &RepositoryError) -> CliError {

@@ -9,11 +9,16 @@ use saltern_wire::{MinionId, Value};
 
 /// Reads `NAME=VALUE`.
 pub(in crate::cli) fn parse_label(word: &str) -> Result<(String, String), String> {
-    let (name, value) = word.split_once('=').ok_or_else(|| format!("{word:?} is no label: write NAME=VALUE"))?;
+    let (name, value) =
+        word.split_once('=').ok_or_else(|| format!("{word:?} is no label: write NAME=VALUE"))?;
     Ok((name.into(), value.into()))
 }
 
-pub(super) async fn run(id: MinionId, words: &[String], session: &mut Session) -> Result<u8, CliError> {
+pub(super) async fn run(
+    id: MinionId,
+    words: &[String],
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let mut change = LabelChange::default();
     for word in words {
         match word.strip_suffix('-').filter(|name| !name.contains('=')) {
@@ -21,7 +26,10 @@ pub(super) async fn run(id: MinionId, words: &[String], session: &mut Session) -
             None => change.set.extend([parse_label(word).map_err(CliError::Usage)?]),
         }
     }
-    let answer = session.client.post(&format!("/v1/minions/{}/labels", segment(id.as_str())), &change).await?;
+    let answer = session
+        .client
+        .post(&format!("/v1/minions/{}/labels", segment(id.as_str())), &change)
+        .await?;
     let labels = session.fresh(answer)?;
     session.screen.show(&Labelled { id, labels })?;
     Ok(0)

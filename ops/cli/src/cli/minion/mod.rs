@@ -29,9 +29,11 @@ pub enum MinionCommand {
         /// Which
         id: MinionId,
     },
-    /// Set facts that a minion cannot invent; targets, top files and templates read them as the grain `labels`
+    /// Set facts that a minion cannot invent; targets, top files and templates read them as the
+    /// grain `labels`
     #[command(
-        after_help = "Example:\n  saltern minion label web-a role=web canary-\n  saltern run -G labels:role:web test.ping"
+        after_help = "Example:\n  saltern minion label web-a role=web canary-\n  saltern run \
+                            -G labels:role:web test.ping"
     )]
     Label {
         /// Which
@@ -41,12 +43,16 @@ pub enum MinionCommand {
         labels: Vec<String>,
     },
     /// Let minions work through another master; they reach it before they leave the one they have
-    #[command(after_help = "Example:\n  saltern minion move 'web-*' --to m2\n  saltern minion move web-a web-b")]
+    #[command(
+        after_help = "Example:\n  saltern minion move 'web-*' --to m2\n  saltern minion move \
+                            web-a web-b"
+    )]
     Move {
         /// Which: ids or globs
         #[arg(required = true, value_name = "MINION")]
         minions: Vec<String>,
-        /// To which master: a name or number; without it each minion chooses the best one other than its own
+        /// To which master: a name or number; without it each minion chooses the best one other
+        /// than its own
         #[arg(long, value_name = "MASTER")]
         to: Option<String>,
     },
@@ -97,11 +103,14 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
             let list: MinionList = session.fresh(answer)?;
             let coverage = coverage(&list);
             let mut shown = list;
-            shown.minions.retain(|minion| state.is_none_or(|state| state == State::of(minion.presence)));
+            shown
+                .minions
+                .retain(|minion| state.is_none_or(|state| state == State::of(minion.presence)));
             session.screen.show(&Listed { list: shown, coverage })?;
         }
         MinionCommand::Show { id } => {
-            let answer = session.client.get(&format!("/v1/minions/{}", segment(id.as_str())), "").await?;
+            let answer =
+                session.client.get(&format!("/v1/minions/{}", segment(id.as_str())), "").await?;
             let minion: MinionView = session.fresh(answer)?;
             session.screen.show(&Shown(minion))?;
         }
@@ -113,7 +122,8 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
 
 /// `connected 9,812 of 10,000 (5/5 masters)`.
 fn coverage(list: &MinionList) -> String {
-    let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
+    let connected =
+        list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
     let connected = thousands(connected);
     let all = thousands(list.minions.len());
     format!("connected {connected} of {all} ({}/{} masters)", list.masters_heard, list.masters_all)
@@ -132,11 +142,14 @@ fn thousands(number: usize) -> String {
     out
 }
 
-/// What is known of a minion, on one line: where and since when, how far that is, its version, its last job.
+/// What is known of a minion, on one line: where and since when, how far that is, its version, its
+/// last job.
 fn about(minion: &MinionView) -> String {
     let connected = minion.presence == Presence::Connected;
-    let master =
-        minion.master.as_ref().map(|master| if connected { master.clone() } else { format!("was at {master}") });
+    let master = minion
+        .master
+        .as_ref()
+        .map(|master| if connected { master.clone() } else { format!("was at {master}") });
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),
         minion.storage_error.as_deref().map(|trouble| style::paint(BAD, &style::clean(trouble))),
@@ -179,17 +192,28 @@ impl Page for Listed {
         let mut out = String::new();
         for state in [State::Connected, State::Disconnected, State::Unknown] {
             out += &format!("{}:\n", style::paint(state.style(), state.word()));
-            for minion in self.list.minions.iter().filter(|minion| State::of(minion.presence) == state) {
+            for minion in
+                self.list.minions.iter().filter(|minion| State::of(minion.presence) == state)
+            {
                 let about = about(minion);
                 let about = if about.is_empty() { String::new() } else { format!(": {about}") };
-                out += &format!("    - {}{about}\n", style::paint(state.style(), minion.id.as_str()));
+                out +=
+                    &format!("    - {}{about}\n", style::paint(state.style(), minion.id.as_str()));
             }
         }
         out + &self.coverage + "\n"
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["MINION", "PRESENCE", "MASTER", "SINCE", "ROUND TRIP", "VERSION", "LAST JOB"]);
+        let mut table = Table::new(&[
+            "MINION",
+            "PRESENCE",
+            "MASTER",
+            "SINCE",
+            "ROUND TRIP",
+            "VERSION",
+            "LAST JOB",
+        ]);
         for minion in &self.list.minions {
             table.row([
                 minion.id.to_string(),
@@ -219,7 +243,9 @@ impl Shown {
         if let Some(since) = self.0.since {
             map.insert("since".into(), since.to_string().into());
         }
-        if let Some(round_trip_us) = map.shift_remove("round_trip_us").and_then(|value| value.as_u64()) {
+        if let Some(round_trip_us) =
+            map.shift_remove("round_trip_us").and_then(|value| value.as_u64())
+        {
             map.insert("round_trip".into(), round_trip(round_trip_us).into());
         }
         if let Some(coverage) = self.0.coverage {
@@ -284,7 +310,8 @@ mod tests {
         let page = Shown(MinionView { coverage, ..minion("web-a", Presence::Unknown) });
         let shown = style::plain(&text(&page, Format::Nested));
         assert!(
-            shown.contains("presence:\n        unknown (2/3 masters)\n") && !shown.contains("masters_all"),
+            shown.contains("presence:\n        unknown (2/3 masters)\n")
+                && !shown.contains("masters_all"),
             "{shown}"
         );
         assert_eq!(
@@ -297,16 +324,23 @@ mod tests {
         older.shift_remove("masters_heard");
         let read: MinionView = serde_json::from_value(older.into()).expect("readable");
         assert_eq!(read.coverage, None);
-        assert_eq!(serde_json::from_value::<MinionView>(told).expect("readable").coverage, coverage);
+        assert_eq!(
+            serde_json::from_value::<MinionView>(told).expect("readable").coverage,
+            coverage
+        );
     }
 
     #[test]
     fn a_list_says_how_much_it_covers() {
-        let minions = vec![minion("web-a", Presence::Connected), minion("web-b", Presence::Disconnected)];
+        let minions =
+            vec![minion("web-a", Presence::Connected), minion("web-b", Presence::Disconnected)];
         let list = MinionList { minions, masters_heard: 2, masters_all: 3 };
         let coverage = coverage(&list);
         let page = Listed { list, coverage };
-        let expect = "connected:\n    - web-a\ndisconnected:\n    - web-b\nunknown:\nconnected 1 of 2 (2/3 masters)\n";
+        let expect = "connected:\n    - web-a\n\
+                      disconnected:\n    - web-b\n\
+                      unknown:\n\
+                      connected 1 of 2 (2/3 masters)\n";
         assert_eq!(style::plain(&text(&page, Format::Nested)), expect);
         let known = MinionView {
             master: Some("m1".into()),
@@ -315,9 +349,15 @@ mod tests {
             ..minion("web-a", Presence::Connected)
         };
         assert_eq!(about(&known), "m1, 1.2 ms, version 0.1.0");
-        assert_eq!(about(&MinionView { presence: Presence::Unknown, ..known }), "was at m1, version 0.1.0");
+        assert_eq!(
+            about(&MinionView { presence: Presence::Unknown, ..known }),
+            "was at m1, version 0.1.0"
+        );
         let said = [90, 1_250, 9_999, 10_000, 123_456].map(round_trip);
         assert_eq!(said, ["0.09 ms", "1.2 ms", "9.9 ms", "10 ms", "123 ms"]);
-        assert_eq!([0, 999, 1_000, 9_812, 1_234_567].map(thousands), ["0", "999", "1,000", "9,812", "1,234,567"]);
+        assert_eq!(
+            [0, 999, 1_000, 9_812, 1_234_567].map(thousands),
+            ["0", "999", "1,000", "9,812", "1,234,567"]
+        );
     }
 }

@@ -23,24 +23,33 @@ use std::time::Duration;
 /// Pause between two looks at those who are on their way.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// How long minions are looked after: as long as a move may take, and until the masters have told each other.
+/// How long minions are looked after: as long as a move may take, and until the masters have told
+/// each other.
 const LOOK_FOR: Duration = Duration::from_millis(MOVE_WITHIN_MS + 2_000);
 
 /// Moves those whom one of `wanted` names, ids or globs.
-pub(super) async fn run(wanted: &[String], to: Option<String>, session: &mut Session) -> Result<u8, CliError> {
+pub(super) async fn run(
+    wanted: &[String],
+    to: Option<String>,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let answer = session.client.get("/v1/minions", "").await?;
     let list: MinionList = session.fresh(answer)?;
-    let ids: Vec<&str> = wanted.iter().map(String::as_str).filter(|word| MinionId::new(*word).is_ok()).collect();
+    let ids: Vec<&str> =
+        wanted.iter().map(String::as_str).filter(|word| MinionId::new(*word).is_ok()).collect();
     let named = Target { kind: TargetKind::List, expression: ids.join(",") };
     // With globs only, the list is empty, and an empty target is an error.
-    let unmatched = if ids.is_empty() { Vec::new() } else { lookup::unmatched(&named, session).await? };
+    let unmatched =
+        if ids.is_empty() { Vec::new() } else { lookup::unmatched(&named, session).await? };
     let mut known = wanted.to_vec();
     known.retain(|word| !unmatched.iter().any(|missing| missing.minion.as_str() == word));
     let chosen = choose(&list.minions, if known.is_empty() { wanted } else { &known })?;
     let mut came = MoveReport::default();
     for page in chosen.chunks(MOVES_MAX) {
-        let from: BTreeMap<MinionId, String> =
-            page.iter().map(|view| (view.id.clone(), view.master.clone().unwrap_or_default())).collect();
+        let from: BTreeMap<MinionId, String> = page
+            .iter()
+            .map(|view| (view.id.clone(), view.master.clone().unwrap_or_default()))
+            .collect();
         let request = MoveRequest { minions: from.clone(), to: to.clone(), ask: true };
         let asked = session.client.post("/v1/moves", &request).await?;
         let mut pending = came.take(session.fresh(asked)?, &from);
@@ -48,7 +57,8 @@ pub(super) async fn run(wanted: &[String], to: Option<String>, session: &mut Ses
         while !pending.is_empty() && looks > 0 {
             looks -= 1;
             tokio::time::sleep(LOOK_EVERY).await;
-            let minions = pending.iter().filter_map(|id| Some((id.clone(), from.get(id)?.clone()))).collect();
+            let minions =
+                pending.iter().filter_map(|id| Some((id.clone(), from.get(id)?.clone()))).collect();
             let request = MoveRequest { minions, to: to.clone(), ask: false };
             let looked = session.client.post("/v1/moves", &request).await?;
             pending = came.take(session.fresh(looked)?, &from);
@@ -61,17 +71,25 @@ pub(super) async fn run(wanted: &[String], to: Option<String>, session: &mut Ses
 }
 
 /// The minions that are meant. Each of `wanted` has to name one, before any minion is asked.
-fn choose<'a>(minions: &'a [MinionView], wanted: &[String]) -> Result<Vec<&'a MinionView>, CliError> {
+fn choose<'a>(
+    minions: &'a [MinionView],
+    wanted: &[String],
+) -> Result<Vec<&'a MinionView>, CliError> {
     let globs: Vec<Glob> = wanted.iter().map(|wanted| Glob::new(wanted)).collect();
     for (glob, wanted) in globs.iter().zip(wanted) {
         if !minions.iter().any(|view| glob.matches(view.id.as_str())) {
-            let message =
-                format!("no accepted minion matches {wanted:?}, so none was moved: see `saltern minion list`");
+            let message = format!(
+                "no accepted minion matches {wanted:?}, so none was moved: \
+                 see `saltern minion list`"
+            );
             let failure = ApiError::new(ApiErrorCode::NoMatch, message);
             return Err(CliError::Client(ClientError::Refused { failure }));
         }
     }
-    Ok(minions.iter().filter(|view| globs.iter().any(|glob| glob.matches(view.id.as_str()))).collect())
+    Ok(minions
+        .iter()
+        .filter(|view| globs.iter().any(|glob| glob.matches(view.id.as_str())))
+        .collect())
 }
 
 /// What becomes of a minion that was asked and is still where it was.
@@ -79,8 +97,8 @@ fn late(minion: MinionId, from: &BTreeMap<MinionId, String>) -> Stayed {
     let master = from.get(&minion).map_or("its master", String::as_str);
     let seconds = MOVE_WITHIN_MS / 1_000;
     let reason = format!(
-        "it reached no other master within {seconds} s and works through {master} as before: can its host reach the other \
-         one's ports 4505 and 4506?"
+        "it reached no other master within {seconds} s and works through {master} as before: \
+         can its host reach the other one's ports 4505 and 4506?"
     );
     Stayed { minion, reason }
 }
@@ -202,34 +220,46 @@ mod tests {
         let minions = ["db-1", "web-1", "web-2"].map(view);
         let chosen = |wanted: &[&str]| {
             let wanted: Vec<String> = wanted.iter().map(|one| (*one).to_owned()).collect();
-            choose(&minions, &wanted).map(|chosen| chosen.iter().map(|view| view.id.to_string()).collect::<Vec<_>>())
+            choose(&minions, &wanted)
+                .map(|chosen| chosen.iter().map(|view| view.id.to_string()).collect::<Vec<_>>())
         };
         assert_eq!(chosen(&["web-*", "web-1"]).expect("two"), ["web-1", "web-2"], "each once");
         let error = chosen(&["web-*", "mail-*"]).expect_err("no mail server");
         assert_eq!(error.exit_code(), super::super::super::EXIT_NO_MATCH);
         let said = error.to_string();
         assert!(
-            said.contains("\"mail-*\"") && said.contains("none was moved") && said.contains("minion list"),
+            said.contains("\"mail-*\"")
+                && said.contains("none was moved")
+                && said.contains("minion list"),
             "{said}"
         );
     }
 
     #[test]
     fn it_says_how_many_moved_and_why_others_did_not() {
-        let from: BTreeMap<MinionId, String> = ["a", "b", "c", "d", "e"].map(|name| (id(name), "m1".to_owned())).into();
+        let from: BTreeMap<MinionId, String> =
+            ["a", "b", "c", "d", "e"].map(|name| (id(name), "m1".to_owned())).into();
         let mut came = MoveReport::default();
         let stayed = vec![Stayed { minion: id("d"), reason: "it is not connected".into() }];
         let moved = [(id("a"), "m2".to_owned()), (id("c"), "m1".to_owned())].into();
         let pending = came.take(MoveAnswer { moved, asked: vec![id("b"), id("e")], stayed }, &from);
         assert_eq!(pending, [id("b"), id("e")]);
         let moved = [(id("b"), "m2".to_owned())].into();
-        let pending = came.take(MoveAnswer { moved, asked: vec![id("e")], stayed: Vec::new() }, &from);
+        let pending =
+            came.take(MoveAnswer { moved, asked: vec![id("e")], stayed: Vec::new() }, &from);
         came.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
         let said = style::plain(&text(&came, Format::Nested));
-        assert!(said.starts_with("moved 2 of 5 minions, 1 was there already, 2 stayed\n    m1 -> m2: 2\n"), "{said}");
+        assert!(
+            said.starts_with(
+                "moved 2 of 5 minions, 1 was there already, 2 stayed\n    m1 -> m2: 2\n"
+            ),
+            "{said}"
+        );
         assert!(said.contains("    d: it is not connected\n"), "{said}");
         assert!(
-            said.contains("    e: it reached no other master within 10 s and works through m1 as before"),
+            said.contains(
+                "    e: it reached no other master within 10 s and works through m1 as before"
+            ),
             "{said}"
         );
         assert_eq!(came.document()["moved"]["a"], serde_json::json!({ "from": "m1", "to": "m2" }));

@@ -43,8 +43,13 @@ impl Rate {
         let from = now.saturating_sub(RATE_WINDOW_US);
         let jobs = newest.iter().take_while(|job| job.opened.unix_micros() >= from).count();
         // Every listed job lies inside: the list was too short for the whole window.
-        let oldest = newest.last().map(|job| job.opened.unix_micros()).filter(|_| jobs == newest.len() && jobs > 1);
-        let window = oldest.map_or(RATE_WINDOW_US, |oldest| now.saturating_sub(oldest).clamp(1_000, RATE_WINDOW_US));
+        let oldest = newest
+            .last()
+            .map(|job| job.opened.unix_micros())
+            .filter(|_| jobs == newest.len() && jobs > 1);
+        let window = oldest.map_or(RATE_WINDOW_US, |oldest| {
+            now.saturating_sub(oldest).clamp(1_000, RATE_WINDOW_US)
+        });
         Self { jobs, seconds: window as f64 / 1e6 }
     }
 
@@ -130,13 +135,19 @@ fn head(sight: &Sight, trouble: Option<&str>, age: Duration) -> Vec<Line> {
     let Sight { status, master, stale_ms, rate, active, .. } = sight;
     let (quorum, color) = if status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
     let tolerance = if status.failure_tolerance > 0 { TEXT } else { BAD };
-    let first = Line::default().add(HEAD, "saltern top").plain(&format!("  {}  as seen by {master}", sight.as_of));
+    let first = Line::default()
+        .add(HEAD, "saltern top")
+        .plain(&format!("  {}  as seen by {master}", sight.as_of));
     let second = Line::default()
         .plain("quorum ")
         .add(color, quorum)
         .plain("  failure tolerance ")
         .add(tolerance, &status.failure_tolerance.to_string())
-        .plain(&format!("  leader {}  term {}", status.leader.as_deref().unwrap_or("none"), status.term));
+        .plain(&format!(
+            "  leader {}  term {}",
+            status.leader.as_deref().unwrap_or("none"),
+            status.term
+        ));
     // All of them is what is expected, and the line is short.
     let heard = status.coverage.filter(|coverage| !coverage.is_whole());
     let heard = heard.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
@@ -150,10 +161,15 @@ fn head(sight: &Sight, trouble: Option<&str>, age: Duration) -> Vec<Line> {
     ));
     let mut lines = vec![first, second, third];
     if let Some(stale_ms) = stale_ms {
-        lines.push(Line::default().add(WARN, &format!("no quorum: this is {} s old", stale_ms / 1_000)));
+        lines.push(
+            Line::default().add(WARN, &format!("no quorum: this is {} s old", stale_ms / 1_000)),
+        );
     }
     if let Some(trouble) = trouble {
-        lines.push(Line::default().add(BAD, &format!("{trouble} (this picture is {} s old)", age.as_secs())));
+        lines.push(
+            Line::default()
+                .add(BAD, &format!("{trouble} (this picture is {} s old)", age.as_secs())),
+        );
     }
     lines
 }
@@ -171,7 +187,8 @@ fn masters(status: &ClusterStatus) -> Vec<Line> {
 }
 
 fn member(member: &MemberStatus, name: usize, region: usize) -> Line {
-    let figure = |figure: Option<u64>| figure.map_or_else(|| "-".to_owned(), |figure| figure.to_string());
+    let figure =
+        |figure: Option<u64>| figure.map_or_else(|| "-".to_owned(), |figure| figure.to_string());
     let way = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| latency(us, 2));
     let (role, color) = match (&member.quarantined, member.reachable, member.role.as_str()) {
         (Some(_), ..) => ("quarantine", BAD),
@@ -180,16 +197,18 @@ fn member(member: &MemberStatus, name: usize, region: usize) -> Line {
         (None, true, role) => (role, style::PLAIN),
     };
     let version = member.version.as_deref().unwrap_or("-");
-    Line::default().add(KEY, &format!("{:name$}", member.name)).plain("  ").add(color, &format!("{role:10}")).plain(
-        &format!(
+    Line::default()
+        .add(KEY, &format!("{:name$}", member.name))
+        .plain("  ")
+        .add(color, &format!("{role:10}"))
+        .plain(&format!(
             "  {:region$}  {:>8}  {:>8}  {:>9}  {:>9}  {version}",
             member.region,
             figure(member.minions),
             figure(member.lag),
             way(member.round_trip.map(|way| way.p50_us)),
             way(member.round_trip.map(|way| way.p99_us))
-        ),
-    )
+        ))
 }
 
 /// How wide columns are that hold names.
@@ -282,8 +301,14 @@ mod tests {
         let lines = shown(&sight(), (120, 14), &mut 0);
         assert_eq!(lines.len(), 14);
         assert_eq!(lines[1], "quorum yes  failure tolerance 1  leader m1  term 2");
-        assert_eq!(lines[2], "minions 19 of 20 connected (2/3 masters)   jobs/s 2.5   open jobs 2   listed 2");
-        assert_eq!(lines[5], "m1      leader      eu             7         0    0.30 ms    1.25 ms  0.1.0");
+        assert_eq!(
+            lines[2],
+            "minions 19 of 20 connected (2/3 masters)   jobs/s 2.5   open jobs 2   listed 2"
+        );
+        assert_eq!(
+            lines[5],
+            "m1      leader      eu             7         0    0.30 ms    1.25 ms  0.1.0"
+        );
         assert!(lines[7].starts_with("m3      silent"), "{lines:?}");
         assert_eq!(
             lines[10],
@@ -297,10 +322,16 @@ mod tests {
         for (width, height) in [(80, 24), (200, 50), (20, 5), (1, 1), (10, 2)] {
             let mut sight = sight();
             sight.stale_ms = Some(9_000);
-            sight.active = (0..60).map(|second| job(second, "module.with_a_very_long_name_of_a_function")).collect();
-            let lines = frame(&sight, Some("no master"), Duration::from_secs(3), (width, height), &mut 0);
+            sight.active = (0..60)
+                .map(|second| job(second, "module.with_a_very_long_name_of_a_function"))
+                .collect();
+            let lines =
+                frame(&sight, Some("no master"), Duration::from_secs(3), (width, height), &mut 0);
             assert_eq!(lines.len(), height);
-            assert!(lines.iter().all(|line| style::plain(line).chars().count() <= width), "{lines:?}");
+            assert!(
+                lines.iter().all(|line| style::plain(line).chars().count() <= width),
+                "{lines:?}"
+            );
         }
     }
 
@@ -319,7 +350,8 @@ mod tests {
     #[test]
     fn the_rate_is_over_what_is_known() {
         let now = LogicalTime::from_unix_micros(1_795_392_390_000_000 + 60_000_000);
-        let newest: Vec<JobSummary> = [59, 58, 55, 20].map(|second| job(second, "test.ping")).into();
+        let newest: Vec<JobSummary> =
+            [59, 58, 55, 20].map(|second| job(second, "test.ping")).into();
         assert_eq!(Rate::of(&newest, now), Rate { jobs: 3, seconds: 10.0 });
         assert_eq!(Rate::of(&newest[..2], now), Rate { jobs: 2, seconds: 2.0 });
         assert_eq!(Rate::of(&[], now), Rate { jobs: 0, seconds: 10.0 });

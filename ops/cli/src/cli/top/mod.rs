@@ -5,8 +5,9 @@
 //!   keyboard ─ q, Ctrl-C: leave · r: look now · ↑ ↓: scroll ──┘
 //! ```
 //!
-//! **Invariants.** The terminal is given back as it was, however it ends but by SIGKILL. A master that does not answer leaves
-//! the last picture standing, with its age. **It refuses** to start without a terminal on both ends.
+//! **Invariants.** The terminal is given back as it was, however it ends but by SIGKILL. A master
+//! that does not answer leaves the last picture standing, with its age. **It refuses** to start
+//! without a terminal on both ends.
 
 mod frame;
 mod terminal;
@@ -22,7 +23,8 @@ use std::time::Duration;
 use terminal::{Key, Terminal};
 use tokio::time::sleep;
 
-/// Jobs that the rate is counted over, the newest ones: at 1,000 a second this is half a second, enough for a rate.
+/// Jobs that the rate is counted over, the newest ones: at 1,000 a second this is half a second,
+/// enough for a rate.
 const JOBS_LOOKED: &str = "500";
 
 /// How often the keyboard is asked.
@@ -30,7 +32,9 @@ const KEYS_EVERY: Duration = Duration::from_millis(50);
 
 /// What `top` takes.
 #[derive(Debug, Clone, clap::Args)]
-#[command(after_help = "Keys: q leaves, r looks now, arrows scroll\n\nExample:\n  saltern top --every 5s")]
+#[command(
+    after_help = "Keys: q leaves, r looks now, arrows scroll\n\nExample:\n  saltern top --every 5s"
+)]
 pub struct TopArguments {
     /// How often it looks
     #[arg(long, value_name = "SPAN", default_value = "2s", value_parser = super::duration::parse)]
@@ -40,8 +44,8 @@ pub struct TopArguments {
 /// Shows the cluster until `q`.
 pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     if !(std::io::stdin().is_terminal() && std::io::stdout().is_terminal()) {
-        let message =
-            "saltern top needs a terminal; without one use `saltern cluster status -o table` and `saltern job active`";
+        let message = "saltern top needs a terminal; without one use `saltern cluster status -o \
+                       table` and `saltern job active`";
         return Err(CliError::Usage(message.into()));
     }
     tokio::select! {
@@ -54,7 +58,8 @@ pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, C
 /// Shows what there is until the operator quits.
 async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     let clock = SystemClock::new();
-    // The first look is before the screen is taken: what is wrong stands on the terminal afterwards.
+    // The first look is before the screen is taken: what is wrong stands on the terminal
+    // afterwards.
     let mut sight = look(session).await?;
     let mut seen_at = clock.monotonic();
     let mut trouble = None;
@@ -79,10 +84,12 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
                 }
                 None => break,
             }
-            let lines = frame::frame(&sight, trouble.as_deref(), age, terminal.size(), &mut scrolled);
+            let lines =
+                frame::frame(&sight, trouble.as_deref(), age, terminal.size(), &mut scrolled);
             terminal.draw(&lines)?;
         }
-        // A master that is silent must not hold the keyboard up for long: the last picture stays, with its age.
+        // A master that is silent must not hold the keyboard up for long: the last picture stays,
+        // with its age.
         let looked = tokio::select! {
             looked = look(session) => Some(looked),
             () = pressed_leave(&mut terminal) => None,
@@ -90,7 +97,9 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
         match looked {
             None => return Ok(0),
             Some(Ok(new)) => (sight, seen_at, trouble) = (new, clock.monotonic(), None),
-            Some(Err(error)) => trouble = Some(error.to_string().lines().next().unwrap_or_default().to_owned()),
+            Some(Err(error)) => {
+                trouble = Some(error.to_string().lines().next().unwrap_or_default().to_owned())
+            }
         }
     }
 }
@@ -108,7 +117,8 @@ async fn look(session: &mut Session) -> Result<Sight, CliError> {
     let as_of = answer.as_of;
     let master = answer.master.clone();
     let stale_ms = answer.stale_ms;
-    let newest = session.client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS_LOOKED}")).await?.value;
+    let newest =
+        session.client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS_LOOKED}")).await?.value;
     let active = session.client.get::<JobPage>("/v1/jobs", "active=true&limit=1000").await?.value;
     Ok(Sight {
         status: answer.value,

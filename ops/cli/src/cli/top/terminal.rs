@@ -1,7 +1,9 @@
 //! The terminal as one screen: taken with another buffer and without echo, given back as it was.
 
 use crate::output::style;
-use rustix::termios::{OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use rustix::termios::{
+    OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
+};
 use std::io::{self, Write};
 
 /// A screen where the terminal does not say how large it is.

@@ -22,7 +22,12 @@ fn votes(member: &MemberStatus) -> bool {
 
 fn members(status: &ClusterStatus, master: &str) -> Value {
     let named = |is: &dyn Fn(&MemberStatus) -> bool| -> Vec<&str> {
-        status.members.iter().filter(|member| is(member)).map(|member| member.name.as_str()).collect()
+        status
+            .members
+            .iter()
+            .filter(|member| is(member))
+            .map(|member| member.name.as_str())
+            .collect()
     };
     let learners = named(&|member| !votes(member));
     let voters = named(&votes);

@@ -2,9 +2,9 @@
 
 use super::Given;
 use crate::cli::{CliError, Session};
+use crate::compat::form::{Form, json};
 use crate::ending::asked_to_end;
 use crate::output::style;
-use crate::compat::form::{Form, json};
 use saltern_client::ClientError;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;
@@ -15,7 +15,8 @@ use tokio::time::sleep;
 /// Pause before a stream is opened again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often every master may be unreachable in a row: about half a minute of a whole cluster being away.
+/// How often every master may be unreachable in a row: about half a minute of a whole cluster being
+/// away.
 const ATTEMPTS_MAX: u32 = 60;
 
 /// Prints events until `count` of them have been printed, or Ctrl-C.
@@ -72,9 +73,10 @@ impl Listening {
                     return Ok(0);
                 }
             }
-            session
-                .screen
-                .warn(&format!("{}: the stream broke off; asking the next master", session.client.server()))?;
+            session.screen.warn(&format!(
+                "{}: the stream broke off; asking the next master",
+                session.client.server()
+            ))?;
             session.client.move_on();
             sleep(RECONNECT_PAUSE).await;
         }
@@ -117,13 +119,15 @@ mod tests {
 
     const GOLDEN: &str = include_str!("../../../tests/golden/events.txt");
 
-    /// An event as a master tells it that is recorded in the transcript: Salt's own data, its stamp a number.
+    /// An event as a master tells it that is recorded in the transcript: Salt's own data, its stamp
+    /// a number.
     fn recorded(line: &str) -> Event {
         let (tag, data) = line.split_once('\t').expect("a tag and its data");
         let data: Value = serde_json::from_str(data).expect("JSON");
         let text = data["_stamp"].as_str().expect("a stamp").replace("+00:00", "Z");
         let at: jiff::Timestamp = text.parse().expect("a time");
-        let time = LogicalTime::from_unix_micros(u64::try_from(at.as_microsecond()).expect("after 1970"));
+        let time =
+            LogicalTime::from_unix_micros(u64::try_from(at.as_microsecond()).expect("after 1970"));
         Event { tag: tag.into(), revision: LogIndex(1), position: 0, time, data }
     }
 

@@ -1,6 +1,7 @@
 //! `manage.*` and `mine.get`: which minions are there, and what they published.
 //!
-//! Presence is what masters know, so no minion is pinged. A minion whose master does not answer counts as down, and is named.
+//! Presence is what masters know, so no minion is pinged. A minion whose master does not answer
+//! counts as down, and is named.
 
 use super::Given;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
@@ -13,7 +14,11 @@ use saltern_wire::{Map, Value};
 use serde_json::json;
 
 /// The value of a runner, and the exit code.
-pub async fn run(verb: &str, mut given: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
+pub async fn run(
+    verb: &str,
+    mut given: Given,
+    session: &mut Session,
+) -> Result<(Value, u8), CliError> {
     let glob = Glob::new(given.take("tgt").as_deref().unwrap_or("*"));
     if let Some(kind) = given.named("tgt_type").filter(|kind| kind != "glob") {
         return Err(CliError::Usage(format!(
@@ -27,11 +32,15 @@ pub async fn run(verb: &str, mut given: Given, session: &mut Session) -> Result<
     given.end()?;
     let answer = session.client.get("/v1/minions", "").await?;
     let list: MinionList = session.fresh(answer)?;
-    let minions: Vec<&MinionView> = list.minions.iter().filter(|minion| glob.matches(minion.id.as_str())).collect();
+    let minions: Vec<&MinionView> =
+        list.minions.iter().filter(|minion| glob.matches(minion.id.as_str())).collect();
     let unknown = names(&minions, |presence| presence == Presence::Unknown);
     if !unknown.is_empty() {
         let heard = format!("{} of {} masters answer", list.masters_heard, list.masters_all);
-        session.screen.warn(&format!("it is unknown whether these are up, {heard}: {}", unknown.join(", ")))?;
+        session.screen.warn(&format!(
+            "it is unknown whether these are up, {heard}: {}",
+            unknown.join(", ")
+        ))?;
     }
     let up = names(&minions, |presence| presence == Presence::Connected);
     let down = names(&minions, |presence| presence != Presence::Connected);
@@ -45,7 +54,11 @@ pub async fn run(verb: &str, mut given: Given, session: &mut Session) -> Result<
 }
 
 fn names(minions: &[&MinionView], is: impl Fn(Presence) -> bool) -> Vec<String> {
-    minions.iter().filter(|minion| is(minion.presence)).map(|minion| minion.id.to_string()).collect()
+    minions
+        .iter()
+        .filter(|minion| is(minion.presence))
+        .map(|minion| minion.id.to_string())
+        .collect()
 }
 
 /// Minions by what their version means beside this program's.
@@ -77,7 +90,8 @@ pub async fn mine(mut given: Given, session: &mut Session) -> Result<(Value, u8)
     let function = given.need("fun")?;
     let kind = given.take("tgt_type").unwrap_or_else(|| "glob".into());
     given.end()?;
-    let named = Target { kind: TargetKind::named(&kind).unwrap_or_default(), expression: target.clone() };
+    let named =
+        Target { kind: TargetKind::named(&kind).unwrap_or_default(), expression: target.clone() };
     let kind = match kind.as_str() {
         "pcre" => "regex",
         other => other,
@@ -87,5 +101,12 @@ pub async fn mine(mut given: Given, session: &mut Session) -> Result<(Value, u8)
     let entries: Vec<MineEntry> = session.fresh(answer)?;
     let code = lookup::report_unmatched(&lookup::unmatched(&named, session).await?, session)?;
     let code = if entries.is_empty() { EXIT_NO_MATCH } else { code };
-    Ok((entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect::<Map>().into(), code))
+    Ok((
+        entries
+            .into_iter()
+            .map(|entry| (entry.minion.to_string(), entry.value))
+            .collect::<Map>()
+            .into(),
+        code,
+    ))
 }

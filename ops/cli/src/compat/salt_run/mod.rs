@@ -11,16 +11,22 @@ mod pillar;
 
 use super::{Common, UnsupportedFlag};
 use crate::cli::{CliError, Session};
-use saltern_wire::function::Invocation;
 use saltern_wire::catalog::ANY_TEXT;
+use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
 
 /// Salt's flags that mean nothing here.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag { flags: &["--async"], instead: "runners here only read, and answer at once" },
     UnsupportedFlag { flags: &["--skip-grains"], instead: "a master has no grains" },
-    UnsupportedFlag { flags: &["-d", "--doc", "--documentation"], instead: "salt-run --help lists the runners" },
-    UnsupportedFlag { flags: &["-g", "--gather-job-timeout"], instead: "presence is known without asking the minions" },
+    UnsupportedFlag {
+        flags: &["-d", "--doc", "--documentation"],
+        instead: "salt-run --help lists the runners",
+    },
+    UnsupportedFlag {
+        flags: &["-g", "--gather-job-timeout"],
+        instead: "presence is known without asking the minions",
+    },
 ];
 
 /// Every runner, and what it gives.
@@ -38,7 +44,11 @@ pub const RUNNERS: &[(&str, &str)] = &[
     ("jobs.exit_success", "JID: whether each minion returned success"),
     ("jobs.last_run", "[function=FUNCTION]: the newest job, whole"),
     ("jobs.list_job", "JID: one job, whole"),
-    ("jobs.list_jobs", "[search_function=] [search_target=] [start_time=] [end_time=] [count=]: jobs, oldest first"),
+    (
+        "jobs.list_jobs",
+        "[search_function=] [search_target=] [start_time=] [end_time=] [count=]: jobs, \
+         oldest first",
+    ),
     ("jobs.lookup_jid", "JID: what a job returned"),
     ("jobs.print_job", "JID: one job, whole, under its jid"),
     ("manage.alived", "minions that are connected"),
@@ -91,7 +101,10 @@ impl AsRef<Common> for Arguments {
 
 fn runners() -> String {
     let width = RUNNERS.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
-    let lines = RUNNERS.iter().map(|(name, about)| format!("  {name:width$}  {about}\n")).collect::<String>();
+    let lines = RUNNERS
+        .iter()
+        .map(|(name, about)| format!("  {name:width$}  {about}\n"))
+        .collect::<String>();
     format!("Runners:\n{lines}\nExample:\n  salt-run jobs.lookup_jid 20261123000630290107")
 }
 
@@ -117,7 +130,12 @@ impl Given {
 
     /// As [`Self::take`]; without it the command is wrong.
     fn need(&mut self, name: &str) -> Result<String, CliError> {
-        let missing = || CliError::Usage(format!("{} needs {name}: salt-run {} {name}=…", self.runner, self.runner));
+        let missing = || {
+            CliError::Usage(format!(
+                "{} needs {name}: salt-run {} {name}=…",
+                self.runner, self.runner
+            ))
+        };
         let missing = missing();
         self.take(name).ok_or(missing)
     }
@@ -131,8 +149,12 @@ impl Given {
 
     /// Refuses arguments that the runner did not take.
     fn end(self) -> Result<(), CliError> {
-        let left =
-            self.positional.iter().filter_map(Value::as_str).map(str::to_owned).chain(self.keywords.keys().cloned());
+        let left = self
+            .positional
+            .iter()
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .chain(self.keywords.keys().cloned());
         let left: Vec<String> = left.collect();
         if left.is_empty() {
             return Ok(());
@@ -154,7 +176,11 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         let message = format!("'{runner}' is not available; salt-run --help lists what is");
         return Err(CliError::Usage(message));
     }
-    let given = Given { runner: runner.clone(), positional: read.arguments.into(), keywords: read.keywords };
+    let given = Given {
+        runner: runner.clone(),
+        positional: read.arguments.into(),
+        keywords: read.keywords,
+    };
     if runner == "state.event" {
         return event::run(given, arguments.common.form(), session).await;
     }
@@ -169,7 +195,8 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     };
     // Salt prints nothing at all for an empty result, in its nested form.
     let form = arguments.common.form();
-    let empty = value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);
+    let empty =
+        value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);
     if !(empty && form.outputter == super::form::Outputter::Nested) {
         session.screen.data(&form.value(&value))?;
     }

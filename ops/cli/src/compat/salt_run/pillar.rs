@@ -9,7 +9,8 @@ use saltern_wire::pillar::PillarView;
 /// The value of the runner, and the exit code.
 pub async fn show(mut given: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
     let path = format!("/v1/minions/{}/pillar", segment(&given.need("minion")?));
-    let parameters = given.named("pillarenv").map(|name| query(&[("pillarenv", &name)])).unwrap_or_default();
+    let parameters =
+        given.named("pillarenv").map(|name| query(&[("pillarenv", &name)])).unwrap_or_default();
     given.end()?;
     let answer = session.client.get::<PillarView>(&path, &parameters).await?;
     Ok((session.fresh(answer)?.value, 0))

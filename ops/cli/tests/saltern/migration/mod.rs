@@ -1,4 +1,5 @@
-//! Coming from Salt, as far as no Salt is needed: refusals without the bridge, `assess`, `state test`, and what shadow mode forbids.
+//! Coming from Salt, as far as no Salt is needed: refusals without the bridge, `assess`,
+//! `state test`, and what shadow mode forbids.
 
 pub mod site;
 
@@ -8,8 +9,11 @@ use std::io::{BufRead, BufReader, Write};
 #[test]
 fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
     let site = Site::new("", PYTHON_TREE);
-    let renderers =
-        ["python.sls:1: the renderer 'py' is not built in; with `salt_bridge: true`", "objects.sls:1", "conf.sls:1"];
+    let renderers = [
+        "python.sls:1: the renderer 'py' is not built in; with `salt_bridge: true`",
+        "objects.sls:1",
+        "conf.sls:1",
+    ];
     site.says("salt-call state.apply", 1, &renderers);
     let parts = [
         "shop/map.jinja:1: the execution function 'shop.sign'",
@@ -23,17 +27,30 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
     site.says("salt-call state.apply shop", 1, &parts);
     site.says("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
     site.says("salt-call saltutil.sync_all", 1, &["_modules/shop.py:1: Python is not built in"]);
-    site.says("salt-call saltutil.sync_sdb saltenv=base,dve", 1, &["there is no environment 'dve'"]);
+    site.says(
+        "salt-call saltutil.sync_sdb saltenv=base,dve",
+        1,
+        &["there is no environment 'dve'"],
+    );
     site.says("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
-    for (python, cause) in [("/absent", "No such file"), ("/bin/false", "ended without an answer")] {
+    for (python, cause) in [("/absent", "No such file"), ("/bin/false", "ended without an answer")]
+    {
         site.says(
             &format!("SALTERN_MINION_SALT_PYTHON={python} salt-call state.apply shop"),
             1,
             &[cause, "set salt_python"],
         );
     }
-    site.says("SALTERN_MINION_SALT_BRIDGE_MEMORY_MIB=1 salt-call test.ping", 78, &["1 is too little for Python"]);
-    site.says("SALTERN_MINION_STATE_ROOT=$PWD/tmp salt-call state.apply shop", 1, &["instead of state_root"]);
+    site.says(
+        "SALTERN_MINION_SALT_BRIDGE_MEMORY_MIB=1 salt-call test.ping",
+        78,
+        &["1 is too little for Python"],
+    );
+    site.says(
+        "SALTERN_MINION_STATE_ROOT=$PWD/tmp salt-call state.apply shop",
+        1,
+        &["instead of state_root"],
+    );
     site.says("salt-call state.low {}", 1, &["'state.low' is not available"]);
     site.says("test ! -e out -a ! -e asked", 0, &[]);
 }
@@ -51,7 +68,11 @@ TMP/a: {file.managed: [source: salt://a, template: jinja]}
 __virtualname__ = 'test'
 def ping(): pass";
     let site = Site::new("salt_python: /absent", files);
-    site.says("salt-call state.apply a; SALTERN_MINION_SALT_BRIDGE=true salt-call state.apply a", 0, &[]);
+    site.says(
+        "salt-call state.apply a; SALTERN_MINION_SALT_BRIDGE=true salt-call state.apply a",
+        0,
+        &[],
+    );
     site.says("salt-call state.apply b", 1, &["_modules/mine_own.py:2: the tree's own version"]);
 }
 
@@ -93,13 +114,18 @@ fn an_assessment_names_every_place_and_ends_with_a_verdict() {
     let parts = [
         "file.directory             shop/init.sls:1",
         "(use labels)\n  pillar:top.sls:3: 'G@rack:r7' decides who gets rack",
-        "came to\n  pillar:rack.sls:1: the renderer 'py'\n  shop/init.sls:19: the state function 'reg.present'\n  shop/init.sls:20:",
+        "came to\n  pillar:rack.sls:1: the renderer 'py'\n  shop/init.sls:19: \
+         the state function 'reg.present'\n  shop/init.sls:20:",
         "Needs the bridge\n  _grains/rack.py:1",
         "shop/init.sls:12: the template engine 'py'",
         "python.sls:1: only Salt renders it: --against-salt judges its states",
     ];
     site.says("saltern assess salt --pillar-root pillar", 1, &parts);
-    site.says("rm salt/*.sls; saltern assess salt --pillar-root pillar", 0, &["Switch, with salt_bridge: true"]);
+    site.says(
+        "rm salt/*.sls; saltern assess salt --pillar-root pillar",
+        0,
+        &["Switch, with salt_bridge: true"],
+    );
     site.write(
         "
 -- plain/top.sls
@@ -119,8 +145,16 @@ b: {module.run: [publish.publish: []]}
 -- daemons/_runners/x.py",
     );
     site.says("saltern assess plain", 0, &["a.sls:1: parallel", "Switch: everything is built in."]);
-    site.says("saltern assess plain --grains grains.yaml", 1, &["Refused\n  a.sls:3:", "Do not switch yet: 1 place"]);
-    site.says("saltern assess asks", 1, &["b.sls:1: cmd.run: it is not run here", "Run shadow mode before you switch"]);
+    site.says(
+        "saltern assess plain --grains grains.yaml",
+        1,
+        &["Refused\n  a.sls:3:", "Do not switch yet: 1 place"],
+    );
+    site.says(
+        "saltern assess asks",
+        1,
+        &["b.sls:1: cmd.run: it is not run here", "Run shadow mode before you switch"],
+    );
     let parts = [
         "'event.send' needs Salt's own daemons",
         "'publish.publish' is not available to states",
@@ -175,7 +209,11 @@ db-2: {}";
         1,
         &["top.sls:2: the environment 'prod'", "a.sls:3: state 'b'"],
     );
-    site.says("saltern assess salt --grains grains.yaml --saltenv prod", 1, &["top.sls:2: No matching sls"]);
+    site.says(
+        "saltern assess salt --grains grains.yaml --saltenv prod",
+        1,
+        &["top.sls:2: No matching sls"],
+    );
 }
 
 /// A web server that is not ready at the first request.
@@ -186,7 +224,8 @@ fn slow_server() -> u16 {
         for (number, mut stream) in listener.incoming().flatten().enumerate() {
             BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
             // `port.open` does not wait for an answer.
-            let _ = write!(stream, "HTTP/1.0 {} -\r\n\r\nhealthy", if number == 0 { 503 } else { 200 });
+            let _ =
+                write!(stream, "HTTP/1.0 {} -\r\n\r\nhealthy", if number == 0 { 503 } else { 200 });
         }
     });
     port
@@ -233,8 +272,13 @@ render: {}";
         1,
         &["2 passed, 9 failed", "bad.sls:1: true: Command"],
     );
-    site.says("cat report", 0, &["tests=\"11\" failures=\"9\"", "name=\"has &lt;other&gt;\"><failure"]);
-    let parts = ["unknown field `rendre`", "it expects nothing", "No matching sls", "0 passed, 4 failed"];
+    site.says(
+        "cat report",
+        0,
+        &["tests=\"11\" failures=\"9\"", "name=\"has &lt;other&gt;\"><failure"],
+    );
+    let parts =
+        ["unknown field `rendre`", "it expects nothing", "No matching sls", "0 passed, 4 failed"];
     site.says("cd salt; saltern state test typo empty alone absent", 1, &parts);
     site.says("cd tmp; saltern state test", 2, &["the tree has no test"]);
     site.says("salt-call state.check good", 0, &["good/init.test.yaml: port.open"]);
@@ -260,14 +304,19 @@ check: [cmd.run: {args: [cat TMP/port], equals: 80}]
 -- salt/slip.test.yml
 -- salt/compose.test.yml";
     let site = Site::new("", files);
-    site.says("cd salt; saltern state test --here", 1, &["slip.test.yml", "rename it", "3 passed, 1 failed"]);
+    site.says(
+        "cd salt; saltern state test --here",
+        1,
+        &["slip.test.yml", "rename it", "3 passed, 1 failed"],
+    );
     site.says("salt-call state.check", 0, &["formula/init.test.yaml: cmd.run"]);
     site.says("rm salt/role.sls; salt-call state.check", 1, &["No matching sls"]);
 }
 
 #[test]
 fn a_shadow_only_looks() {
-    let site = Site::new("shadow: true\nsalt_python: /bin/false", "\n-- salt/a.sls\nTMP/a: file.managed");
+    let site =
+        Site::new("shadow: true\nsalt_python: /bin/false", "\n-- salt/a.sls\nTMP/a: file.managed");
     for call in [
         "state.apply a",
         "state.apply a test=False",
@@ -278,7 +327,15 @@ fn a_shadow_only_looks() {
     ] {
         site.says(&format!("salt-call {call}"), 1, &["this minion only looks"]);
     }
-    site.says("salt-call state.apply a test=True; salt-call test.ping; test ! -e a", 0, &["Result: None"]);
-    site.says("saltern state test --here", 78, &["--here would change a host whose minion has `shadow: true`"]);
+    site.says(
+        "salt-call state.apply a test=True; salt-call test.ping; test ! -e a",
+        0,
+        &["Result: None"],
+    );
+    site.says(
+        "saltern state test --here",
+        78,
+        &["--here would change a host whose minion has `shadow: true`"],
+    );
     site.says("salt-call state.shadow a", 1, &["stock Salt gave no states"]);
 }

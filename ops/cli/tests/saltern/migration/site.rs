@@ -1,4 +1,5 @@
-//! A directory with trees and a minion's configuration, in which lines of the shell run the programs as they are built.
+//! A directory with trees and a minion's configuration, in which lines of the shell run the
+//! programs as they are built.
 
 use saltern_lab::fleet::binaries::Binaries;
 use serde_json::Value;
@@ -8,7 +9,10 @@ use std::process::Command;
 
 pub const PYTHON_TREE: &str = include_str!("../../trees/python.txt");
 
-const ROOTS: &str = "id: web-1\nfile_client: local\nfile_roots: {base: [TMP/salt]}\npillar_roots: {base: [TMP/pillar]}";
+const ROOTS: &str = "id: web-1\n\
+                     file_client: local\n\
+                     file_roots: {base: [TMP/salt]}\n\
+                     pillar_roots: {base: [TMP/pillar]}";
 
 pub struct Site(tempfile::TempDir);
 
@@ -17,10 +21,13 @@ impl Site {
     pub fn new(settings: &str, files: &str) -> Self {
         let site = Self(tempfile::tempdir().expect("a directory"));
         site.write(&format!("\n-- minion.yaml\n{ROOTS}\ndata_dir: TMP/data\n{settings}"));
-        site.write(&format!("\n-- stock/minion\n{ROOTS}\nroot_dir: TMP/stock\nenable_fqdns_grains: false"));
+        site.write(&format!(
+            "\n-- stock/minion\n{ROOTS}\nroot_dir: TMP/stock\nenable_fqdns_grains: false"
+        ));
         site.write(files);
         site.says(
-            "mkdir -p tmp bin && ln -s $(which saltern) bin/salt-call && echo \"user: $(id -un)\" >> stock/minion",
+            "mkdir -p tmp bin && ln -s $(which saltern) bin/salt-call && \
+             echo \"user: $(id -un)\" >> stock/minion",
             0,
             &[],
         );
@@ -41,7 +48,8 @@ impl Site {
         }
     }
 
-    /// Expects an exit code, and these parts in what is printed. Gives stdout, with `TMP` for the directory.
+    /// Expects an exit code, and these parts in what is printed. Gives stdout, with `TMP` for the
+    /// directory.
     #[track_caller]
     pub fn says(&self, line: &str, code: i32, parts: &[&str]) -> String {
         let programs = Binaries::find().expect("built").cli.with_file_name("");
@@ -54,9 +62,11 @@ impl Site {
             .current_dir(self.path())
             .output()
             .expect("runs");
-        let [out, err] = [&output.stdout, &output.stderr]
-            .map(|bytes| String::from_utf8_lossy(bytes).replace(&*self.path().to_string_lossy(), "TMP"));
-        let missing: Vec<_> = parts.iter().filter(|part| !out.contains(**part) && !err.contains(**part)).collect();
+        let [out, err] = [&output.stdout, &output.stderr].map(|bytes| {
+            String::from_utf8_lossy(bytes).replace(&*self.path().to_string_lossy(), "TMP")
+        });
+        let missing: Vec<_> =
+            parts.iter().filter(|part| !out.contains(**part) && !err.contains(**part)).collect();
         assert!(
             output.status.code() == Some(code) && missing.is_empty(),
             "{line}: {}, without {missing:#?}\n{out}\n{err}",
@@ -68,9 +78,14 @@ impl Site {
     /// The states of a run that is printed as JSON, in order.
     #[track_caller]
     pub fn states(&self, line: &str, code: i32) -> Vec<Value> {
-        let printed: Value = self.says(&format!("{line} --out=json"), code, &[]).parse().expect("JSON");
-        let mut states: Vec<Value> =
-            printed["local"].as_object().unwrap_or_else(|| panic!("{printed}")).values().cloned().collect();
+        let printed: Value =
+            self.says(&format!("{line} --out=json"), code, &[]).parse().expect("JSON");
+        let mut states: Vec<Value> = printed["local"]
+            .as_object()
+            .unwrap_or_else(|| panic!("{printed}"))
+            .values()
+            .cloned()
+            .collect();
         states.sort_by_key(|state| state["__run_num__"].as_u64());
         states
     }

@@ -1,6 +1,6 @@
-//! The command line against a real cluster: every read fits its schema, Salt's programs work by their names, a job's history
-//! is told of every minion, the doctor finds a healthy cluster healthy and a maimed one maimed, a bundle holds no secret, and what
-//! README and runbooks say can be done.
+//! The command line against a real cluster: every read fits its schema, Salt's programs work by
+//! their names, a job's history is told of every minion, the doctor finds a healthy cluster healthy
+//! and a maimed one maimed, a bundle holds no secret, and what README and runbooks say can be done.
 
 mod readme;
 mod refusals;
@@ -15,7 +15,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-/// How often anything is looked at before it counts as lost, a pause apart: minutes, on a busy machine.
+/// How often anything is looked at before it counts as lost, a pause apart: minutes, on a busy
+/// machine.
 const LOOKS_MAX: usize = 600;
 
 /// The pause.
@@ -31,7 +32,8 @@ impl World {
     async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
-        let plan = Plan { masters, minions, regions, dir: dir.path().to_path_buf(), ..Plan::default() };
+        let plan =
+            Plan { masters, minions, regions, dir: dir.path().to_path_buf(), ..Plan::default() };
         let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
         Ok(Self { cluster, _dir: dir })
     }
@@ -95,8 +97,10 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
     run(world, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
     let reports = a_drill_was_run(world, &dir)?;
-    let site =
-        crate::migration::site::Site::new("", "\n-- a.sls\na: lvm.vg_present\n-- b.sls\n-- b.test.yaml\nrender: {}");
+    let site = crate::migration::site::Site::new(
+        "",
+        "\n-- a.sls\na: lvm.vg_present\n-- b.sls\n-- b.test.yaml\nrender: {}",
+    );
     let states = site.path().display().to_string();
     let reads: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
@@ -152,7 +156,8 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     };
     for (name, words) in &reads {
         let schema = dir.join(format!("{name}.json"));
-        let document = json(&run(world, code(name), &[words.as_slice(), &["-o", "json"]].concat())?)?;
+        let document =
+            json(&run(world, code(name), &[words.as_slice(), &["-o", "json"]].concat())?)?;
         schema::fit(&schema, &[document])?;
         if *name == "debug-bundle" {
             continue;
@@ -161,7 +166,10 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         let line = if line.exists() { line } else { schema };
         let output = run(world, code(name), &[words.as_slice(), &["-o", "ndjson"]].concat())?;
         let lines = String::from_utf8(output.stdout)?;
-        schema::fit(&line, &lines.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?)?;
+        schema::fit(
+            &line,
+            &lines.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?,
+        )?;
         // The other two forms of the same answer.
         run(world, code(name), &[words.as_slice(), &["-o", "yaml"]].concat())?;
         run(world, code(name), &[words.as_slice(), &["-o", "table"]].concat())?;
@@ -176,8 +184,8 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     Ok(jid)
 }
 
-/// A drill with everything in it that a report can tell of, short, and twice: the second one is compared with the first. Gives the
-/// directory of its reports.
+/// A drill with everything in it that a report can tell of, short, and twice: the second one is
+/// compared with the first. Gives the directory of its reports.
 fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
     let dir = &world.cluster.fleet.masters[0].dir;
     let scenario = dir.join("short.yaml");
@@ -190,11 +198,25 @@ fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
     run(world, 0, &["config", "set", "drills_allowed", "true"])?;
     let schema = schemas.join("drill-run.json");
     for place in 0..2 {
-        let words = ["--server", &servers, "drill", "run", &scenario, "--confirm", cluster, "--sacrifice", "minion-2"];
-        let report = json(&run(world, 0, &[&words[..], &["--reports", &reports, "-o", "json"]].concat())?)?;
+        let words = [
+            "--server",
+            &servers,
+            "drill",
+            "run",
+            &scenario,
+            "--confirm",
+            cluster,
+            "--sacrifice",
+            "minion-2",
+        ];
+        let report =
+            json(&run(world, 0, &[&words[..], &["--reports", &reports, "-o", "json"]].concat())?)?;
         schema::fit(&schema, std::slice::from_ref(&report))?;
         let whole = ["forecast", "previous"].map(|part| report[part].is_object());
-        anyhow::ensure!(whole == [true, place == 1] && report["findings"]["revoked_ms"].is_u64(), "{report:#}");
+        anyhow::ensure!(
+            whole == [true, place == 1] && report["findings"]["revoked_ms"].is_u64(),
+            "{report:#}"
+        );
     }
     run(world, 0, &["config", "set", "drills_allowed", "false"])?;
     Ok(reports)
@@ -233,18 +255,28 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
         }
         Ok(String::from_utf8(output.stdout)?)
     };
-    let keys = "Accepted Keys:\nminion-1\nminion-2\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
+    let keys =
+        "Accepted Keys:\nminion-1\nminion-2\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
     assert_eq!(out(&["salt-key", "-L"], 0)?, keys);
     let both = "{\n    \"minion-1\": true,\n    \"minion-2\": true\n}\n";
     assert_eq!(out(&["salt", "*", "test.ping", "-t", "60", "--static", "--out=json"], 0)?, both);
-    assert_eq!(out(&["salt", "-L", "minion-1", "test.ping", "-t", "60"], 0)?, "minion-1:\n    True\n");
+    assert_eq!(
+        out(&["salt", "-L", "minion-1", "test.ping", "-t", "60"], 0)?,
+        "minion-1:\n    True\n"
+    );
     let failed = salt(world, &["salt", "minion-1", "cmd.run", "exit 3", "-t", "60"])?;
-    assert!(failed.status.code() == Some(1) && said(&failed).contains("non-zero exit code"), "{}", said(&failed));
+    assert!(
+        failed.status.code() == Some(1) && said(&failed).contains("non-zero exit code"),
+        "{}",
+        said(&failed)
+    );
     out(&["salt", "absent", "test.ping"], 2)?;
     let batch = out(&["salt", "-b", "1", "*", "test.ping", "-t", "60"], 0)?;
     for minion in ["minion-1", "minion-2"] {
-        let turn = batch.find(&format!("Executing run on ['{minion}']")).with_context(|| batch.clone())?;
-        let back = batch.find(&format!("\n{minion}:\n    True\n")).with_context(|| batch.clone())?;
+        let turn =
+            batch.find(&format!("Executing run on ['{minion}']")).with_context(|| batch.clone())?;
+        let back =
+            batch.find(&format!("\n{minion}:\n    True\n")).with_context(|| batch.clone())?;
         assert!(turn < back, "{batch}");
     }
     let sent = out(&["salt", "--async", "*", "test.ping"], 0)?;
@@ -256,28 +288,47 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
         anyhow::ensure!(looks < LOOKS_MAX, "{jid} was not returned");
         std::thread::sleep(PAUSE);
     }
-    assert_eq!(out(&["salt-run", "manage.status"], 0)?, "down:\nup:\n    - minion-1\n    - minion-2\n");
-    assert!(out(&["salt-run", "jobs.list_jobs"], 0)?.contains(&format!("{jid}:\n    ----------\n    Arguments:\n")));
+    assert_eq!(
+        out(&["salt-run", "manage.status"], 0)?,
+        "down:\nup:\n    - minion-1\n    - minion-2\n"
+    );
+    assert!(
+        out(&["salt-run", "jobs.list_jobs"], 0)?
+            .contains(&format!("{jid}:\n    ----------\n    Arguments:\n"))
+    );
     assert!(out(&["salt-run", "cluster.members", "--out=txt"], 0)?.contains("voter_count: 3\n"));
-    assert_eq!(out(&["salt-call", "--local", "test.ping", "--out=json"], 0)?, "{\n    \"local\": true\n}\n");
+    assert_eq!(
+        out(&["salt-call", "--local", "test.ping", "--out=json"], 0)?,
+        "{\n    \"local\": true\n}\n"
+    );
     let denied = salt(world, &["salt-call", "no.such_fn"])?;
     assert_eq!(denied.status.code(), Some(1), "{}", said(&denied));
     assert_eq!(String::from_utf8(denied.stdout)?, "local:\n    'no.such_fn' is not available.\n");
     Ok(())
 }
 
-/// Nothing that opens anything is in a bundle: the files of this cluster's own secrets are looked for, in every way to write them.
+/// Nothing that opens anything is in a bundle: the files of this cluster's own secrets are looked
+/// for, in every way to write them.
 fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
     let master = &world.cluster.fleet.masters[0];
     let bundle = std::fs::read(master.dir.join("bundle.tar"))?;
     let text = String::from_utf8_lossy(&bundle);
-    for part in
-        ["status.json", "settings.json", "metrics.txt", "doctor.json", "readyz.txt", "jobs.json", "minions.json"]
-    {
+    for part in [
+        "status.json",
+        "settings.json",
+        "metrics.txt",
+        "doctor.json",
+        "readyz.txt",
+        "jobs.json",
+        "minions.json",
+    ] {
         assert!(text.contains(part), "the bundle has no {part}");
     }
     assert!(!text.contains(".missing"), "something could not be asked");
-    assert!(!text.contains("name=value") && !text.contains("\"value\""), "arguments of jobs are in the bundle");
+    assert!(
+        !text.contains("name=value") && !text.contains("\"value\""),
+        "arguments of jobs are in the bundle"
+    );
     let mut looked = 0;
     for name in ["state.secret", "api.token", "identity.key"] {
         let Ok(secret) = std::fs::read(master.data().join(name)) else { continue };
@@ -296,12 +347,19 @@ fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
 fn a_history_goes_on_while_a_minion_is_away(world: &mut World) -> anyhow::Result<()> {
     let minion = world.cluster.fleet.minions[1].id.clone();
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let sent = json(&run(world, 0, &["run", &minion, "test.arg", "1", "--queue", "1h", "--async", "-o", "json"])?)?;
+    let sent = json(&run(
+        world,
+        0,
+        &["run", &minion, "test.arg", "1", "--queue", "1h", "--async", "-o", "json"],
+    )?)?;
     let jid = sent["jid"].as_str().context("a jid")?.to_owned();
     let away = wait_for_history(world, &jid, &minion, |history| {
         history.contains("no session") || history.contains("lost its session")
     })?;
-    assert!(away.contains("\"state\": \"waiting\"") && away.contains("journalctl -u saltern-minion"), "{away}");
+    assert!(
+        away.contains("\"state\": \"waiting\"") && away.contains("journalctl -u saltern-minion"),
+        "{away}"
+    );
     world.cluster.fleet.start_minion(1)?;
     let back = wait_for_history(world, &jid, &minion, |history| history.contains("\"committed\""))?;
     assert!(back.contains("accepted it, and it ended after"), "{back}");
@@ -311,15 +369,24 @@ fn a_history_goes_on_while_a_minion_is_away(world: &mut World) -> anyhow::Result
     Ok(())
 }
 
-fn wait_for_history(world: &World, jid: &str, minion: &str, is: impl Fn(&str) -> bool) -> anyhow::Result<String> {
+fn wait_for_history(
+    world: &World,
+    jid: &str,
+    minion: &str,
+    is: impl Fn(&str) -> bool,
+) -> anyhow::Result<String> {
     for _ in 0..LOOKS_MAX {
-        let history = String::from_utf8(run(world, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout)?;
+        let history =
+            String::from_utf8(run(world, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout)?;
         if is(&history) {
             return Ok(history);
         }
         std::thread::sleep(PAUSE);
     }
-    bail!("the history of {jid} on {minion} does not go on: {}", said(&run(world, 0, &["job", "why", jid, minion])?))
+    bail!(
+        "the history of {jid} on {minion} does not go on: {}",
+        said(&run(world, 0, &["job", "why", jid, minion])?)
+    )
 }
 
 /// A master that is gone is wrong, and said so with what to do; exit 1.
@@ -328,7 +395,8 @@ fn the_doctor_finds_what_was_done(world: &mut World, jid: &str) -> anyhow::Resul
     world.cluster.fleet.masters[2].process.take().context("it runs")?.kill();
     for _ in 0..LOOKS_MAX {
         let output = world.saltern(&["doctor", "--no-local", "-o", "json"])?;
-        let found: Vec<Value> = serde_json::from_slice(&output.stdout).with_context(|| said(&output))?;
+        let found: Vec<Value> =
+            serde_json::from_slice(&output.stdout).with_context(|| said(&output))?;
         let is = |check: &str, part: &str| {
             found.iter().any(|finding| {
                 finding["check"] == check
@@ -338,7 +406,10 @@ fn the_doctor_finds_what_was_done(world: &mut World, jid: &str) -> anyhow::Resul
                     && finding["remedy"].is_string()
             })
         };
-        if output.status.code() == Some(1) && is("members", "does not answer") && is("ports", "not reached") {
+        if output.status.code() == Some(1)
+            && is("members", "does not answer")
+            && is("ports", "not reached")
+        {
             return Ok(());
         }
         std::thread::sleep(PAUSE);

@@ -1,7 +1,8 @@
 //! The commands of the runbooks, run as a shell does, with the names of this cluster substituted.
 //!
-//! What is left to the reader is systemd's and the packages', and what takes a quorum or a member away: of that, the procedure for a lost
-//! master is told to its end, and `jepsen` has the others (`real/members/recovery.rs`, `real/members/membership.rs`).
+//! What is left to the reader is systemd's and the packages', and what takes a quorum or a member
+//! away: of that, the procedure for a lost master is told to its end, and `jepsen` has the others
+//! (`real/members/recovery.rs`, `real/members/membership.rs`).
 
 use super::{LOOKS_MAX, PAUSE, World, said};
 use anyhow::{Context, ensure};
@@ -42,7 +43,8 @@ const RUN: [&str; 27] = [
 /// Pages whose files others need: a backup, and a cluster made of it.
 const FIRST: [&str; 3] = ["upgrade.md", "certificate.md", "restore.md"];
 
-/// The page whose minion enrols again: it has another number then, and is none of the targets of jobs before.
+/// The page whose minion enrols again: it has another number then, and is none of the targets of
+/// jobs before.
 const LAST: &str = "suspicious-minion.md";
 
 fn pages() -> anyhow::Result<Vec<PathBuf>> {
@@ -116,16 +118,24 @@ impl<'a> Shell<'a> {
     fn run(&self, command: &str, environment: &[(String, String)]) -> anyhow::Result<Output> {
         let fleet = &self.world.cluster.fleet;
         let programs = fleet.binaries().cli.parent().context("a directory")?.display().to_string();
-        let path = format!("{}:{programs}:{}", self.dir.display(), std::env::var("PATH").unwrap_or_default());
+        let path = format!(
+            "{}:{programs}:{}",
+            self.dir.display(),
+            std::env::var("PATH").unwrap_or_default()
+        );
         let server = format!("unix://{}", fleet.masters[0].socket().display());
         let mut shell = Command::new("sh");
-        shell.args(["-c", command]).env("PATH", path).env("SALTERN_SERVER", server).env("NO_COLOR", "1");
+        shell
+            .args(["-c", command])
+            .env("PATH", path)
+            .env("SALTERN_SERVER", server)
+            .env("NO_COLOR", "1");
         Ok(shell.envs(environment.iter().map(|(name, value)| (name, value))).output()?)
     }
 }
 
-/// Whether a command did what it is there for. A forecast of a loss, a doctor of a busy machine, an empty list and a grain that no
-/// minion here has are answers with codes of their own.
+/// Whether a command did what it is there for. A forecast of a loss, a doctor of a busy machine, an
+/// empty list and a grain that no minion here has are answers with codes of their own.
 fn is_fine(command: &str, code: Option<i32>) -> bool {
     let looks = [
         "saltern doctor",
@@ -134,10 +144,12 @@ fn is_fine(command: &str, code: Option<i32>) -> bool {
         "saltern key list --state",
         "saltern run -G",
     ];
-    code == Some(0) || looks.iter().any(|look| command.starts_with(look)) && matches!(code, Some(1 | 2))
+    code == Some(0)
+        || looks.iter().any(|look| command.starts_with(look)) && matches!(code, Some(1 | 2))
 }
 
-/// Every command in [`RUN`], page by page. What has to happen in between (a minion enrols again) may take its time.
+/// Every command in [`RUN`], page by page. What has to happen in between (a minion enrols again)
+/// may take its time.
 pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Result<()> {
     let shell = Shell::new(world, jid)?;
     // A drain takes half a minute otherwise, so that minions move gradually.
@@ -152,7 +164,9 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
     let mut ran = 0;
     for page in pages()? {
         let text = std::fs::read_to_string(&page)?;
-        for line in lines(&text).into_iter().filter(|line| RUN.iter().any(|run| line.starts_with(run))) {
+        for line in
+            lines(&text).into_iter().filter(|line| RUN.iter().any(|run| line.starts_with(run)))
+        {
             let command = shell.translated(line);
             let mut output = shell.run(&command, &host)?;
             for _ in 0..LOOKS_MAX {
@@ -162,7 +176,12 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
                 std::thread::sleep(PAUSE);
                 output = shell.run(&command, &host)?;
             }
-            ensure!(is_fine(&command, output.status.code()), "{}: {command}: {}", page.display(), said(&output));
+            ensure!(
+                is_fine(&command, output.status.code()),
+                "{}: {command}: {}",
+                page.display(),
+                said(&output)
+            );
             ran += 1;
         }
     }
@@ -170,18 +189,23 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
     Ok(())
 }
 
-/// The page about a master that died, from "its machine is gone for ever" on: the third one is dead already.
+/// The page about a master that died, from "its machine is gone for ever" on: the third one is dead
+/// already.
 pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Result<()> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook/master-died.md");
     let text = std::fs::read_to_string(page)?;
-    let (_, procedure) = text.split_once("**Its machine is gone for ever.**").context("the page tells it no more")?;
-    // The new machine is the old one with an empty disk; its configuration comes as a host's would, from where it is read.
+    let (_, procedure) = text
+        .split_once("**Its machine is gone for ever.**")
+        .context("the page tells it no more")?;
+    // The new machine is the old one with an empty disk; its configuration comes as a host's would,
+    // from where it is read.
     let new = &world.cluster.fleet.masters[2];
     std::fs::rename(new.data(), new.dir.join("lost"))?;
     let config = std::fs::read_to_string(new.config())?;
     let settings = config.lines().filter_map(|line| line.split_once(": "));
-    let host: Vec<(String, String)> =
-        settings.map(|(name, value)| (format!("SALTERN_MASTER_{}", name.to_uppercase()), value.to_owned())).collect();
+    let host: Vec<(String, String)> = settings
+        .map(|(name, value)| (format!("SALTERN_MASTER_{}", name.to_uppercase()), value.to_owned()))
+        .collect();
     let mut token = String::new();
     let mut ran = Vec::new();
     for line in lines(procedure) {

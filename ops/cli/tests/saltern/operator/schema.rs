@@ -9,10 +9,20 @@ pub fn fit(schema: &Path, documents: &[Value]) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     serde_json::to_writer(&file, documents)?;
     let script = "import json, sys, jsonschema\n\
-        schema, documents = (json.load(open(path)) for path in sys.argv[1:])\n\
-        for document in documents: jsonschema.Draft202012Validator(schema).validate(document)";
-    let output = Command::new("/usr/bin/python3").args(["-c", script]).arg(schema).arg(file.path()).output()?;
-    anyhow::ensure!(output.status.success(), "{}: {}", schema.display(), String::from_utf8_lossy(&output.stderr));
+                  schema, documents = (json.load(open(path)) for path in sys.argv[1:])\n\
+                  for document in documents: \
+                  jsonschema.Draft202012Validator(schema).validate(document)";
+    let output = Command::new("/usr/bin/python3")
+        .args(["-c", script])
+        .arg(schema)
+        .arg(file.path())
+        .output()?;
+    anyhow::ensure!(
+        output.status.success(),
+        "{}: {}",
+        schema.display(),
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(())
 }
 
@@ -23,7 +33,8 @@ fn a_schema_says_no() -> anyhow::Result<()> {
     let check = |line: Value| fit(&dir.path().join("run.line.json"), &[line]);
     check(json!({ "minion": "web-1", "missing": "not connected" }))?;
     assert!(
-        check(json!({ "minion": "web-1" })).is_err() && check(json!({ "minion": "no id", "missing": "" })).is_err()
+        check(json!({ "minion": "web-1" })).is_err()
+            && check(json!({ "minion": "no id", "missing": "" })).is_err()
     );
     Ok(())
 }

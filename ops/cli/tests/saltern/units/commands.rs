@@ -1,13 +1,14 @@
 //! Every command in the README, the runbooks and the help is one that the programs know.
 //!
-//! Those of `saltern` and of Salt's names are read by their own parsers; `saltern-master` and `saltern-minion` are asked for
-//! their help behind the words, which they give only if they know them.
+//! Those of `saltern` and of Salt's names are read by their own parsers; `saltern-master` and
+//! `saltern-minion` are asked for their help behind the words, which they give only if they know
+//! them.
 
 use super::root;
 use clap::{CommandFactory, Parser};
-use saltern_lab::fleet::binaries::Binaries;
 use saltern_cli::cli::Cli;
 use saltern_cli::compat;
+use saltern_lab::fleet::binaries::Binaries;
 use std::path::PathBuf;
 
 /// Programs whose commands are looked at.
@@ -15,7 +16,8 @@ fn is_ours(word: &str) -> bool {
     matches!(word, "saltern" | "saltern-master" | "saltern-minion") || compat::of(word).is_some()
 }
 
-/// A line of shell as commands of words: quotes are taken off, and a command ends at `|`, `;`, `&` or a redirection.
+/// A line of shell as commands of words: quotes are taken off, and a command ends at `|`, `;`, `&`
+/// or a redirection.
 fn commands(line: &str) -> Vec<Vec<String>> {
     let mut found = vec![Vec::new()];
     let mut word = String::new();
@@ -77,9 +79,9 @@ fn commands(line: &str) -> Vec<Vec<String>> {
     // VARIABLE=value in front of a command is not its name.
     for words in &mut found {
         while words.first().is_some_and(|word| {
-            word.split('=')
-                .next()
-                .is_some_and(|name| word.contains('=') && name.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
+            word.split('=').next().is_some_and(|name| {
+                word.contains('=') && name.chars().all(|c| c.is_ascii_uppercase() || c == '_')
+            })
         }) {
             words.remove(0);
         }
@@ -128,14 +130,27 @@ fn refusal(words: &[String]) -> Option<String> {
     }
     let built = Binaries::find().expect("cargo build --workspace --bins");
     let program = if words[0] == "saltern-master" { built.master } else { built.minion };
-    let output = std::process::Command::new(program).args(&words[1..]).arg("--help").output().expect("it starts");
+    let output = std::process::Command::new(program)
+        .args(&words[1..])
+        .arg("--help")
+        .output()
+        .expect("it starts");
     (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 fn documents() -> Vec<PathBuf> {
-    let mut documents =
-        ["README.md", "ops/docs/guide/quickstart.md", "ops/docs/reference/reference.md", "ops/docs/guide/files.md"].map(|page| root().join(page)).to_vec();
-    let pages = std::fs::read_dir(root().join("ops/docs/runbook")).expect("runbooks").flatten().map(|page| page.path());
+    let mut documents = [
+        "README.md",
+        "ops/docs/guide/quickstart.md",
+        "ops/docs/reference/reference.md",
+        "ops/docs/guide/files.md",
+    ]
+    .map(|page| root().join(page))
+    .to_vec();
+    let pages = std::fs::read_dir(root().join("ops/docs/runbook"))
+        .expect("runbooks")
+        .flatten()
+        .map(|page| page.path());
     documents.extend(pages.filter(|page| page.extension().is_some_and(|end| end == "md")));
     documents.sort();
     documents
@@ -163,13 +178,18 @@ fn every_command_in_the_documents_is_known() {
 
 #[test]
 fn every_runbook_is_in_the_index_and_says_what_to_type() {
-    let index = std::fs::read_to_string(root().join("ops/docs/runbook/README.md")).expect("an index");
-    for document in
-        documents().iter().filter(|document| document.parent().is_some_and(|dir| dir.ends_with("runbook")))
+    let index =
+        std::fs::read_to_string(root().join("ops/docs/runbook/README.md")).expect("an index");
+    for document in documents()
+        .iter()
+        .filter(|document| document.parent().is_some_and(|dir| dir.ends_with("runbook")))
     {
         let name = document.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(document).expect("a page");
-        assert!(shell_lines(&text).iter().any(|(_, line)| !commands(line).is_empty()), "{name} says nothing to type");
+        assert!(
+            shell_lines(&text).iter().any(|(_, line)| !commands(line).is_empty()),
+            "{name} says nothing to type"
+        );
         if name == "README.md" {
             continue;
         }
@@ -223,7 +243,10 @@ fn shell_is_read_as_a_shell_reads_it() {
             "saltern cluster join-token --uses 2 --ttl 1h > \"$LAB/token\"",
             vec!["saltern|cluster|join-token|--uses|2|--ttl|1h"],
         ),
-        ("saltern-master init -c \"$LAB/m1.yaml\" | tee x", vec!["saltern-master|init|-c|$LAB/m1.yaml"]),
+        (
+            "saltern-master init -c \"$LAB/m1.yaml\" | tee x",
+            vec!["saltern-master|init|-c|$LAB/m1.yaml"],
+        ),
         ("saltern-master run -c m.yaml 2> log &", vec!["saltern-master|run|-c|m.yaml"]),
         ("saltern key list; echo \"exit $?\"", vec!["saltern|key|list"]),
         ("cd x && saltern key list && salt-key -L", vec!["saltern|key|list", "salt-key|-L"]),
@@ -231,7 +254,10 @@ fn shell_is_read_as_a_shell_reads_it() {
     ] {
         assert_eq!(read(line), expect, "{line}");
     }
-    assert!(refusal(&["saltern".into(), "keys".into()]).is_some() && refusal(&["salt".into()]).is_some());
+    assert!(
+        refusal(&["saltern".into(), "keys".into()]).is_some()
+            && refusal(&["salt".into()]).is_some()
+    );
     assert!(refusal(&["saltern-master".into(), "no-such".into()]).is_some());
     assert!(root().join("ops/docs/runbook").is_dir());
 }

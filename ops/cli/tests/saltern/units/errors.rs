@@ -1,8 +1,9 @@
 //! Every error message of the programs has a test that provokes it, or a line that says why not.
 //!
-//! A message counts as provoked when a text of some test holds a part of it, or is a part of it: that is how tests look for
-//! messages. Below the command line they often look for the error itself: `Enum::Variant`, or the name of a struct. Messages are
-//! what stands behind one of [`OPENINGS`].
+//! A message counts as provoked when a text of some test holds a part of it, or is a part of it:
+//! that is how tests look for messages. Below the command line they often look for the error
+//! itself: `Enum::Variant`, or the name of a struct. Messages are what stands behind one of
+//! [`OPENINGS`].
 
 use super::root;
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +112,8 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
 fn halves(path: &Path) -> (String, String) {
     let text = std::fs::read_to_string(path).expect("a source");
     let in_tests = path.components().any(|part| part.as_os_str() == "tests");
-    if in_tests || path.file_name().is_some_and(|name| name.to_string_lossy().ends_with("tests.rs")) {
+    if in_tests || path.file_name().is_some_and(|name| name.to_string_lossy().ends_with("tests.rs"))
+    {
         return (String::new(), text);
     }
     let begins = |at: &usize| text[at + TEST.len()..].trim_start().starts_with("mod tests {");
@@ -121,8 +123,8 @@ fn halves(path: &Path) -> (String, String) {
     }
 }
 
-/// The text literal at the beginning of `code`, behind at most the code of a failure, `format!(` and blanks; escapes are left but
-/// for quotes and ends of lines.
+/// The text literal at the beginning of `code`, behind at most the code of a failure, `format!(`
+/// and blanks; escapes are left but for quotes and ends of lines.
 fn literal(code: &str) -> Option<String> {
     let code = code.trim_start().trim_start_matches(['&', '(']).trim_start();
     let code = match code.strip_prefix("ApiErrorCode::") {
@@ -164,20 +166,32 @@ fn parts(message: &str) -> Vec<String> {
         }
     }
     let between = |c: char| c.is_whitespace() || ",;:.".contains(c);
-    parts.iter().map(|part| part.trim_matches(between).to_owned()).filter(|part| part.len() >= PART_MIN).collect()
+    parts
+        .iter()
+        .map(|part| part.trim_matches(between).to_owned())
+        .filter(|part| part.len() >= PART_MIN)
+        .collect()
 }
 
 /// Every text literal of some code.
 fn literals(code: &str) -> BTreeSet<String> {
-    code.match_indices('"').filter_map(|(at, _)| literal(&code[at..])).filter(|text| text.len() >= PART_MIN).collect()
+    code.match_indices('"')
+        .filter_map(|(at, _)| literal(&code[at..]))
+        .filter(|text| text.len() >= PART_MIN)
+        .collect()
 }
 
 /// The name of the error whose message begins at `at`: `Enum::Variant`, or that of a struct.
 fn name(code: &str, at: usize) -> Option<String> {
-    let word = |text: &str| text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned();
+    let word = |text: &str| {
+        text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned()
+    };
     let behind = code[at..].split_once(")]\n")?.1;
     let line = behind.lines().map(str::trim).find(|line| !line.starts_with(['/', '#']))?;
-    let line = line.trim_start_matches("pub(crate) ").trim_start_matches("pub(super) ").trim_start_matches("pub ");
+    let line = line
+        .trim_start_matches("pub(crate) ")
+        .trim_start_matches("pub(super) ")
+        .trim_start_matches("pub ");
     match line.strip_prefix("struct ") {
         Some(name) => Some(word(name)),
         None => Some(format!("{}::{}", word(code[..at].rsplit_once("enum ")?.1), word(line))),
@@ -196,7 +210,8 @@ fn messages(code: &str) -> Vec<(String, Option<String>)> {
         .collect()
 }
 
-/// Everything that tests say: their texts, and the scripts of state machines, whose lines are answers.
+/// Everything that tests say: their texts, and the scripts of state machines, whose lines are
+/// answers.
 struct Said {
     code: String,
     texts: BTreeSet<String>,
@@ -211,7 +226,12 @@ impl Said {
         files(&root().join("jepsen/tests/real/files/sources"), &mut scripts);
         for script in scripts {
             let text = std::fs::read_to_string(script).expect("a script");
-            texts.extend(text.lines().map(str::trim).filter(|line| line.len() >= PART_MIN).map(str::to_owned));
+            texts.extend(
+                text.lines()
+                    .map(str::trim)
+                    .filter(|line| line.len() >= PART_MIN)
+                    .map(str::to_owned),
+            );
         }
         let all = texts.iter().map(String::as_str).collect::<Vec<_>>().join("\n\n");
         Self { code, texts, all }
@@ -250,10 +270,14 @@ fn every_message_is_provoked_or_listed() {
         tests += &std::fs::read_to_string(file).expect("a source");
     }
     let said = Said::of(tests);
-    let listed: Vec<(&str, &str)> =
-        UNPROVOKED.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('\t')).collect();
+    let listed: Vec<(&str, &str)> = UNPROVOKED
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.split_once('\t'))
+        .collect();
     // A part that several messages share does not show which of them a test has met.
-    let is_own = |part: &String| found.keys().filter(|message| message.contains(part.as_str())).count() == 1;
+    let is_own =
+        |part: &String| found.keys().filter(|message| message.contains(part.as_str())).count() == 1;
     let own = |message: &str| {
         let parts = parts(message);
         if parts.iter().any(is_own) { parts.into_iter().filter(is_own).collect() } else { parts }
@@ -261,27 +285,41 @@ fn every_message_is_provoked_or_listed() {
     let is_listed = |message: &str| listed.iter().any(|(part, _)| message.contains(part));
     let missing: Vec<&String> = found
         .iter()
-        .filter(|(message, name)| !is_listed(message) && !said.provokes(&own(message), name.as_deref()))
+        .filter(|(message, name)| {
+            !is_listed(message) && !said.provokes(&own(message), name.as_deref())
+        })
         .map(|(message, _)| message)
         .collect();
     assert!(found.len() > 600, "only {} messages were found", found.len());
-    assert!(missing.is_empty(), "no test provokes these, and unprovoked.txt does not say why: {missing:#?}");
+    assert!(
+        missing.is_empty(),
+        "no test provokes these, and unprovoked.txt does not say why: {missing:#?}"
+    );
     for (part, reason) in listed {
-        assert!(found.keys().any(|message| message.contains(part)), "unprovoked.txt: no message has {part:?}");
+        assert!(
+            found.keys().any(|message| message.contains(part)),
+            "unprovoked.txt: no message has {part:?}"
+        );
         assert!(reason.len() > 10, "unprovoked.txt: {part:?} has no reason");
     }
 }
 
 #[test]
 fn messages_are_found_in_code() {
-    let code = "#[error(\"a {0} is\n    wrong\")] CliError::Usage(format!(\"two \\\n      lines\"))";
+    let code =
+        "#[error(\"a {0} is\n    wrong\")] CliError::Usage(format!(\"two \\\n      lines\"))";
     assert_eq!(literal(&code["#[error(".len()..]).as_deref(), Some("a {0} is\n    wrong"));
     let at = code.find("Usage(").expect("there") + "Usage(".len();
     assert_eq!(literal(&code[at..]).as_deref(), Some("two lines"));
     assert_eq!(parts("the {name} of {} things are wrong"), ["things are wrong"]);
-    let code = "pub enum Wrong {\n    /// Why.\n    #[error(\"it is wrong\")]\n    Here { at: u8 },\n}\n\
-                #[error(\"so is this\")]\npub struct There;\nHttpError::new(ApiErrorCode::Invalid, format!(\"and {that}\"))";
+    let code = "pub enum Wrong {\n    /// Why.\n    #[error(\"it is wrong\")]\n    Here { at: \
+                u8 },\n\
+                }\n\
+                #[error(\"so is this\")]\n\
+                pub struct There;\n\
+                HttpError::new(ApiErrorCode::Invalid, format!(\"and {that}\"))";
     let found: Vec<(String, Option<String>)> = messages(code);
-    let expect = [("it is wrong", Some("Wrong::Here")), ("so is this", Some("There")), ("and {that}", None)];
+    let expect =
+        [("it is wrong", Some("Wrong::Here")), ("so is this", Some("There")), ("and {that}", None)];
     assert_eq!(found, expect.map(|(message, name)| (message.to_owned(), name.map(str::to_owned))));
 }

@@ -1,5 +1,5 @@
-//! What is installed and what is written down for operators: units that systemd takes, packages that land where they should, and
-//! commands in documents that the programs know.
+//! What is installed and what is written down for operators: units that systemd takes, packages
+//! that land where they should, and commands in documents that the programs know.
 
 mod commands;
 mod errors;
@@ -16,9 +16,15 @@ fn root() -> PathBuf {
 
 /// Runs a program of the system that `ops/setup --tests` installs.
 fn run(program: &str, arguments: &[&str]) -> Output {
-    let output =
-        Command::new(program).args(arguments).env("LC_ALL", "C").env("PATH", path()).current_dir(root()).output();
-    output.unwrap_or_else(|error| panic!("{program}: {error}; run ops/setup --tests, which installs it"))
+    let output = Command::new(program)
+        .args(arguments)
+        .env("LC_ALL", "C")
+        .env("PATH", path())
+        .current_dir(root())
+        .output();
+    output.unwrap_or_else(|error| {
+        panic!("{program}: {error}; run ops/setup --tests, which installs it")
+    })
 }
 
 /// Programs of administrators are not on every user's path.

@@ -1,4 +1,5 @@
-//! The units: systemd takes them, they name programs that are built, and the master's sandbox is tight.
+//! The units: systemd takes them, they name programs that are built, and the master's sandbox is
+//! tight.
 
 use super::{root, run, said};
 
@@ -16,8 +17,11 @@ fn values<'a>(unit: &'a str, name: &str) -> Vec<&'a str> {
 
 #[test]
 fn units_name_programs_that_are_built_and_commands_that_they_have() {
-    let built = saltern_lab::fleet::binaries::Binaries::find().expect("cargo build --workspace --bins");
-    for (name, program) in [("saltern-master.service", &built.master), ("saltern-minion.service", &built.minion)] {
+    let built =
+        saltern_lab::fleet::binaries::Binaries::find().expect("cargo build --workspace --bins");
+    for (name, program) in
+        [("saltern-master.service", &built.master), ("saltern-minion.service", &built.minion)]
+    {
         let text = unit(name);
         let start = values(&text, "ExecStart");
         let words: Vec<&str> = start.first().expect("it starts something").split(' ').collect();
@@ -38,27 +42,43 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
         assert_eq!(values(text, "WatchdogSec").len(), 1);
         assert_eq!(values(text, "Restart"), ["on-failure"]);
     }
-    assert_eq!(values(&minion, "KillMode"), ["process"], "an upgrade of the agent must not end jobs");
+    assert_eq!(
+        values(&minion, "KillMode"),
+        ["process"],
+        "an upgrade of the agent must not end jobs"
+    );
     assert!(
         values(&master, "RestartPreventExitStatus").concat().contains("65"),
         "data that cannot be trusted stays so"
     );
     let unit = root().join("ops/deploy/systemd/saltern-master.service");
-    let output = run("systemd-analyze", &["security", "--offline=true", "--no-pager", &unit.display().to_string()]);
+    let output = run(
+        "systemd-analyze",
+        &["security", "--offline=true", "--no-pager", &unit.display().to_string()],
+    );
     let text = said(&output);
-    let line = text.lines().find(|line| line.contains("Overall exposure level")).unwrap_or_else(|| panic!("{text}"));
+    let line = text
+        .lines()
+        .find(|line| line.contains("Overall exposure level"))
+        .unwrap_or_else(|| panic!("{text}"));
     let words = line.rsplit(": ").next().unwrap_or_default();
-    let exposure: f64 = words.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or_else(|| panic!("{line}"));
+    let exposure: f64 = words
+        .split(' ')
+        .next()
+        .and_then(|word| word.parse().ok())
+        .unwrap_or_else(|| panic!("{line}"));
     assert!(exposure <= EXPOSURE_MAX, "{line}");
 }
 
-/// systemd reads every line. Its own units are those of this machine; ours name programs that are not installed here.
+/// systemd reads every line. Its own units are those of this machine; ours name programs that are
+/// not installed here.
 #[test]
 fn systemd_takes_every_line() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut paths = Vec::new();
     for name in ["saltern-master.service", "saltern-minion.service"] {
-        let text = unit(name).replace("ExecStart=/usr/bin/saltern-", "ExecStart=/bin/true saltern-");
+        let text =
+            unit(name).replace("ExecStart=/usr/bin/saltern-", "ExecStart=/bin/true saltern-");
         let path = dir.path().join(name);
         std::fs::write(&path, text).expect("written");
         paths.push(path.display().to_string());
@@ -70,7 +90,8 @@ fn systemd_takes_every_line() {
     assert!(ours.is_empty(), "{ours:#?}");
     assert!(output.status.success(), "{text}");
     // A line that it does not know is complained about: the test above would see it.
-    std::fs::write(&paths[0], format!("{}\nNoSuchSetting=yes\n", unit("saltern-master.service"))).expect("written");
+    std::fs::write(&paths[0], format!("{}\nNoSuchSetting=yes\n", unit("saltern-master.service")))
+        .expect("written");
     let text = said(&run("systemd-analyze", &["verify", "--man=no", &paths[0]]));
     assert!(text.contains("NoSuchSetting") || text.contains("Unknown key"), "{text}");
 }

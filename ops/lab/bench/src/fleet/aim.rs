@@ -1,14 +1,17 @@
-//! What a fleet of full size is to reach, figure by figure: the limits that were set before anything was measured.
+//! What a fleet of full size is to reach, figure by figure: the limits that were set before
+//! anything was measured.
 //!
-//! A figure of fewer minions than its limit is meant for is not judged: it is easily kept, and says nothing. Nothing fails for a
-//! limit that is not kept; it is said beside the figure, with the machine's load, and the reader decides.
+//! A figure of fewer minions than its limit is meant for is not judged: it is easily kept, and says
+//! nothing. Nothing fails for a limit that is not kept; it is said beside the figure, with the
+//! machine's load, and the reader decides.
 
 use crate::figure::{Aim, Figure, Side};
 
 /// One limit: the figure's name, which side of it is good, and of how many minions it is meant.
 struct Limit(&'static str, Side, f64, usize);
 
-/// A third of the fleet, which is what one of three masters has; a little less, because thirds come out by rendezvous.
+/// A third of the fleet, which is what one of three masters has; a little less, because thirds come
+/// out by rendezvous.
 const THIRD: usize = 1_800;
 
 /// The whole of it.
@@ -41,7 +44,8 @@ const LIMITS: [Limit; 20] = [
 ];
 
 /// How many times as good as the peer's our figure is to be.
-const RATIOS: [(&str, f64); 3] = [("cli_ping_25_ms", 20.0), ("returns_acked_per_s", 100.0), ("minion_rss_mib", 6.0)];
+const RATIOS: [(&str, f64); 3] =
+    [("cli_ping_25_ms", 20.0), ("returns_acked_per_s", 100.0), ("minion_rss_mib", 6.0)];
 
 /// `figure` with its limit beside it, if there is one for so many minions.
 pub fn judged(figure: Figure) -> Figure {
@@ -66,17 +70,24 @@ mod tests {
 
     #[test]
     fn a_limit_is_for_the_fleet_that_it_was_set_for() {
-        let ping = |value, minions| Figure::new("ping_fleet_s_p99", value, "s").with_minions(minions);
+        let ping =
+            |value, minions| Figure::new("ping_fleet_s_p99", value, "s").with_minions(minions);
         assert_eq!(
             [kept(ping(1.9, 6_000)), kept(ping(2.1, 6_000)), kept(ping(2.1, 300))],
             [Some(true), Some(false), None]
         );
-        assert_eq!(kept(Figure::new("attach_per_s", 1.0, "minions/s").with_minions(6_000)), None, "it has no limit");
+        assert_eq!(
+            kept(Figure::new("attach_per_s", 1.0, "minions/s").with_minions(6_000)),
+            None,
+            "it has no limit"
+        );
     }
 
     #[test]
     fn a_peer_is_judged_by_the_ratio() {
-        let peer = |ours| Figure::new("cli_ping_25_ms", 4_000.0, "ms").with_minions(25).of_peer("salt", ours);
+        let peer = |ours| {
+            Figure::new("cli_ping_25_ms", 4_000.0, "ms").with_minions(25).of_peer("salt", ours)
+        };
         assert_eq!([kept(peer(80_000.0)), kept(peer(76_000.0))], [Some(true), Some(false)]);
     }
 }

@@ -1,11 +1,12 @@
-//! How long minions are away when their master is killed, frozen, cut off or drained, minion by minion.
+//! How long minions are away when their master is killed, frozen, cut off or drained, minion by
+//! minion.
 //!
-//! A gap is the time from the fault to the minion's working through another master, as the minion itself tells it. A drained
-//! master still serves: there a gap is the time from the end of the old subscription to the start of the new one, which is
-//! zero if the new one starts first.
+//! A gap is the time from the fault to the minion's working through another master, as the minion
+//! itself tells it. A drained master still serves: there a gap is the time from the end of the old
+//! subscription to the start of the new one, which is zero if the new one starts first.
 //!
-//! A fault comes while every minion runs a job that changes something, which ends and is returned meanwhile. A round counts only
-//! if that one and a later one came back from every minion, once.
+//! A fault comes while every minion runs a job that changes something, which ends and is returned
+//! meanwhile. A round counts only if that one and a later one came back from every minion, once.
 
 use super::testbed::{MASTERS, Moved, PATIENCE, Testbed};
 use super::{Arguments, hole};
@@ -53,7 +54,11 @@ impl Fault {
 }
 
 /// Rounds of one fault at the master with the most minions.
-pub async fn measure(arguments: &Arguments, testbed: &mut Testbed, fault: Fault) -> anyhow::Result<()> {
+pub async fn measure(
+    arguments: &Arguments,
+    testbed: &mut Testbed,
+    fault: Fault,
+) -> anyhow::Result<()> {
     let mut gaps = Vec::new();
     let mut lasts = Vec::new();
     let mut drains = Vec::new();
@@ -62,7 +67,11 @@ pub async fn measure(arguments: &Arguments, testbed: &mut Testbed, fault: Fault)
     for round in 1..=arguments.rounds() {
         testbed.spread().await?;
         let figures = testbed.swarm.figures().await?;
-        let (name, _) = figures.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
+        let (name, _) = figures
+            .masters
+            .iter()
+            .max_by_key(|(_, count)| **count)
+            .context("attached somewhere")?;
         let number = testbed.number_of(name)?;
         eprintln!("… {} of {name}, round {round}", fault.name());
         let before = figures.attempts;
@@ -90,9 +99,15 @@ pub async fn measure(arguments: &Arguments, testbed: &mut Testbed, fault: Fault)
     }
     let name = fault.name();
     for (suffix, percent) in [("p50", 50), ("p99", 99), ("max", 100)] {
-        arguments.put(format!("gap_{name}_s_{suffix}"), percentile(gaps.clone(), percent), "s", orphans);
+        arguments.put(
+            format!("gap_{name}_s_{suffix}"),
+            percentile(gaps.clone(), percent),
+            "s",
+            orphans,
+        );
     }
-    // Second sessions that are dialled anew afterwards are none of these. A minion that had one needs no attempt at all.
+    // Second sessions that are dialled anew afterwards are none of these. A minion that had one
+    // needs no attempt at all.
     arguments.put(format!("gap_{name}_attempts_per_minion"), tried, "attempts", orphans);
     if fault == Fault::Kill {
         arguments.put("reattach_third_s", percentile(lasts, 50), "s", orphans);
@@ -103,7 +118,8 @@ pub async fn measure(arguments: &Arguments, testbed: &mut Testbed, fault: Fault)
     Ok(())
 }
 
-/// A job for all minions that counts as changing something, and runs for `seconds`, through a master other than `not`.
+/// A job for all minions that counts as changing something, and runs for `seconds`, through a
+/// master other than `not`.
 async fn submit(testbed: &Testbed, not: Option<usize>, seconds: f64) -> anyhow::Result<JobId> {
     let others: Vec<usize> = (0..MASTERS).filter(|number| Some(*number) != not).collect();
     let job = jobs::for_all("test.sleep", &[serde_json::json!(seconds)]);
@@ -133,15 +149,23 @@ async fn settled(testbed: &Testbed, jid: JobId, not: usize) -> anyhow::Result<()
     let others: Vec<usize> = (0..MASTERS).filter(|number| *number != not).collect();
     let view = jobs::wait(&mut testbed.cluster.client_of(&others), jid, PATIENCE).await?;
     let lost: Vec<_> = view.missing.iter().take(3).collect();
-    ensure!(view.returns.len() == testbed.minions, "{jid}: {} returned, lost {lost:?} …", view.returns.len());
+    ensure!(
+        view.returns.len() == testbed.minions,
+        "{jid}: {} returned, lost {lost:?} …",
+        view.returns.len()
+    );
     Ok(())
 }
 
 /// Does it. For a drain: how many seconds it took.
 async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<Option<f64>> {
     match fault {
-        Fault::Kill => testbed.cluster.fleet.masters[number].process.take().context("it runs")?.kill(),
-        Fault::Stop => testbed.cluster.fleet.masters[number].process.as_ref().context("it runs")?.freeze(),
+        Fault::Kill => {
+            testbed.cluster.fleet.masters[number].process.take().context("it runs")?.kill()
+        }
+        Fault::Stop => {
+            testbed.cluster.fleet.masters[number].process.as_ref().context("it runs")?.freeze()
+        }
         Fault::Blackhole => hole::cut(testbed, number).await?,
         Fault::Drain => {
             let began = testbed.clock.monotonic();
@@ -155,24 +179,31 @@ async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::R
 /// Asks for a change and waits until the group has followed.
 async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
     let master = testbed.cluster.fleet.masters[number].name.clone();
-    let request = |dry_run| MemberRequest { change, master: master.clone(), master_list: None, dry_run };
+    let request =
+        |dry_run| MemberRequest { change, master: master.clone(), master_list: None, dry_run };
     let mut client = testbed.client();
-    let mut answer = client.post::<_, MemberAnswer>("/v1/cluster/members", &request(false)).await?.value;
+    let mut answer =
+        client.post::<_, MemberAnswer>("/v1/cluster/members", &request(false)).await?.value;
     let waited = async {
         while !answer.complete {
             tokio::time::sleep(LOOK).await;
-            answer = client.post::<_, MemberAnswer>("/v1/cluster/members", &request(true)).await?.value;
+            answer =
+                client.post::<_, MemberAnswer>("/v1/cluster/members", &request(true)).await?.value;
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(PATIENCE, waited).await.with_context(|| format!("{change} {master} takes too long"))?
+    tokio::time::timeout(PATIENCE, waited)
+        .await
+        .with_context(|| format!("{change} {master} takes too long"))?
 }
 
 /// Everything back as it was before.
 async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<()> {
     match fault {
         Fault::Kill => testbed.cluster.fleet.start_master(number)?,
-        Fault::Stop => testbed.cluster.fleet.masters[number].process.as_ref().context("it was frozen")?.thaw(),
+        Fault::Stop => {
+            testbed.cluster.fleet.masters[number].process.as_ref().context("it was frozen")?.thaw()
+        }
         Fault::Blackhole => hole::heal(testbed, number).await?,
         Fault::Drain => change(testbed, MemberChange::Undrain, number).await?,
     }
@@ -182,8 +213,13 @@ async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Res
     Ok(())
 }
 
-/// Waits until all of `own` work through another master than `name`, and gives what happened meanwhile.
-async fn until_moved(testbed: &mut Testbed, name: &str, own: &[String]) -> anyhow::Result<Vec<Moved>> {
+/// Waits until all of `own` work through another master than `name`, and gives what happened
+/// meanwhile.
+async fn until_moved(
+    testbed: &mut Testbed,
+    name: &str,
+    own: &[String],
+) -> anyhow::Result<Vec<Moved>> {
     let mut all = Vec::new();
     let began = testbed.clock.monotonic();
     loop {
@@ -192,14 +228,20 @@ async fn until_moved(testbed: &mut Testbed, name: &str, own: &[String]) -> anyho
         for moved in &all {
             now.insert(&moved.minion, moved.master.as_deref());
         }
-        let away =
-            |minion: &&String| now.get(minion.as_str()).is_none_or(|master| master.is_none_or(|master| master == name));
+        let away = |minion: &&String| {
+            now.get(minion.as_str()).is_none_or(|master| master.is_none_or(|master| master == name))
+        };
         let missing = own.iter().filter(away).count();
         if missing == 0 {
             return Ok(all);
         }
         let waited = testbed.clock.monotonic().saturating_sub(began);
-        ensure!(waited < BACK, "{missing} of {} minions of {name} are away after {} s", own.len(), waited.as_secs());
+        ensure!(
+            waited < BACK,
+            "{missing} of {} minions of {name} are away after {} s",
+            own.len(),
+            waited.as_secs()
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -249,11 +291,21 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
             }
         }
         let waited = testbed.clock.monotonic().saturating_sub(began);
-        ensure!(waited < PATIENCE, "{} of {} are back", back.values().flatten().count(), testbed.minions);
+        ensure!(
+            waited < PATIENCE,
+            "{} of {} are back",
+            back.values().flatten().count(),
+            testbed.minions
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let last = back.values().flatten().max().copied().unwrap_or(struck_us);
-    arguments.put("restart_all_s", last.saturating_sub(struck_us) as f64 / 1e6, "s", testbed.minions);
+    arguments.put(
+        "restart_all_s",
+        last.saturating_sub(struck_us) as f64 / 1e6,
+        "s",
+        testbed.minions,
+    );
     testbed.cluster.wait_for_voters(MASTERS).await?;
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! `ops/bench fleet`: what three masters and thousands of minions do on this machine: real processes, real sessions, real files.
+//! `ops/bench fleet`: what three masters and thousands of minions do on this machine: real
+//! processes, real sessions, real files.
 //!
 //! ```text
 //!   testbed ── three masters and a swarm         hole ── a black-holed master
@@ -7,11 +8,13 @@
 //!   aim     ── what was to be reached, said beside each figure
 //! ```
 //!
-//! The minions are a swarm (`saltern-swarm`): the agents of production, some thousands in a few processes. Everything runs
-//! on this one machine, so the figures are a lower bound of what masters do that have a machine each.
+//! The minions are a swarm (`saltern-swarm`): the agents of production, some thousands in a few
+//! processes. Everything runs on this one machine, so the figures are a lower bound of what masters
+//! do that have a machine each.
 //!
-//! **Invariants.** A figure is what was measured in this run, or it is not printed. Times of minions are those of the minions'
-//! own events, held against the same wall clock. Whatever was started ends with the run, and its directory goes.
+//! **Invariants.** A figure is what was measured in this run, or it is not printed. Times of
+//! minions are those of the minions' own events, held against the same wall clock. Whatever was
+//! started ends with the run, and its directory goes.
 
 mod aim;
 mod gaps;

@@ -1,5 +1,5 @@
-//! Real minions, as many as a peer bears on this machine: how long one takes to start, what it holds, and what the command line
-//! takes, start of the program included.
+//! Real minions, as many as a peer bears on this machine: how long one takes to start, what it
+//! holds, and what the command line takes, start of the program included.
 
 use super::testbed::metric;
 use super::{Arguments, work};
@@ -49,8 +49,16 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
         arguments.put(name.clone(), value, unit, MINIONS);
         reached.insert(name, value);
     };
-    let held = cluster.fleet.minions.iter().filter_map(|minion| resident_kib(minion.process.as_ref()?.id()));
-    put("minion_rss_mib".into(), percentile(held.map(|kib| kib as f64 / 1024.0).collect(), 50), "MiB");
+    let held = cluster
+        .fleet
+        .minions
+        .iter()
+        .filter_map(|minion| resident_kib(minion.process.as_ref()?.id()));
+    put(
+        "minion_rss_mib".into(),
+        percentile(held.map(|kib| kib as f64 / 1024.0).collect(), 50),
+        "MiB",
+    );
     for count in TARGETS {
         eprintln!("… saltern run to {count}");
         let server = cluster.fleet.server_list();
@@ -64,7 +72,8 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
         put(format!("cli_ping_{count}_ms"), percentile(walls, 50), "ms");
     }
     eprintln!("… returns of {MINIONS} minions");
-    let took = work::submit_and_wait(&cluster, &clock, &jobs::for_all("test.ping", &[]), JOBS).await?;
+    let took =
+        work::submit_and_wait(&cluster, &clock, &jobs::for_all("test.ping", &[]), JOBS).await?;
     put("returns_acked_per_s".into(), (JOBS * MINIONS) as f64 / took, "returns/s");
     put("minion_start_s".into(), start(&mut cluster, &clock).await?, "s");
     let (answering, took) = frozen(&mut cluster, &clock).await?;
@@ -73,15 +82,21 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
     Ok(reached)
 }
 
-/// Freezes the master with the most minions and asks all minions through the others: how many answer, and after how many seconds.
+/// Freezes the master with the most minions and asks all minions through the others: how many
+/// answer, and after how many seconds.
 async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(usize, f64)> {
     let held = |cluster: &Cluster| -> anyhow::Result<f64> {
-        (0..cluster.fleet.masters.len()).map(|number| metric(cluster, number, "saltern_sessions_standby")).sum()
+        (0..cluster.fleet.masters.len())
+            .map(|number| metric(cluster, number, "saltern_sessions_standby"))
+            .sum()
     };
     // As minions stand that have run for a while.
     let began = clock.monotonic();
     while held(cluster)? < MINIONS as f64 {
-        ensure!(clock.monotonic().saturating_sub(began) < PATIENCE, "not every minion holds a second session");
+        ensure!(
+            clock.monotonic().saturating_sub(began) < PATIENCE,
+            "not every minion holds a second session"
+        );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     eprintln!("… a master is frozen");
@@ -90,21 +105,25 @@ async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(u
     for master in list.minions.into_iter().filter_map(|minion| minion.master) {
         *own.entry(master).or_default() += 1;
     }
-    let (name, _) = own.into_iter().max_by_key(|(_, count)| *count).context("no minion says where it is")?;
+    let (name, _) =
+        own.into_iter().max_by_key(|(_, count)| *count).context("no minion says where it is")?;
     let masters = &cluster.fleet.masters;
-    let number = masters.iter().position(|master| master.name == name).context("it is one of ours")?;
+    let number =
+        masters.iter().position(|master| master.name == name).context("it is one of ours")?;
     let others: Vec<usize> = (0..masters.len()).filter(|other| *other != number).collect();
     let process = masters[number].process.as_ref().context("it runs")?;
     process.freeze();
     let began = clock.monotonic();
-    let answered = jobs::run(&mut cluster.client_of(&others), &jobs::for_all("test.ping", &[]), PATIENCE).await;
+    let answered =
+        jobs::run(&mut cluster.client_of(&others), &jobs::for_all("test.ping", &[]), PATIENCE)
+            .await;
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
     process.thaw();
     Ok((answered?.returns.len(), took))
 }
 
-/// Resident memory of a process in KiB, pages that it shares with others counted whole: what one minion alone on its host
-/// holds.
+/// Resident memory of a process in KiB, pages that it shares with others counted whole: what one
+/// minion alone on its host holds.
 fn resident_kib(process: u32) -> Option<u64> {
     procfs::process::Process::new(process.cast_signed()).ok()?.status().ok()?.vmrss
 }
@@ -120,7 +139,8 @@ pub async fn wall(clock: &SystemClock, mut command: Command) -> anyhow::Result<f
     Ok(took)
 }
 
-/// From the start of one minion's process until a master knows it as attached, its key being known; the median of a few.
+/// From the start of one minion's process until a master knows it as attached, its key being known;
+/// the median of a few.
 async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64> {
     eprintln!("… starting a minion");
     let mut walls = Vec::new();
@@ -133,10 +153,14 @@ async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64
         }
         let began = clock.monotonic();
         cluster.fleet.start_minion(0)?;
-        // All masters in turn: the minion's own one knows at once, the others only with its next update of presence.
+        // All masters in turn: the minion's own one knows at once, the others only with its next
+        // update of presence.
         let back = async {
             for master in masters.cycle() {
-                if connected(&cluster.client(master).get::<MinionList>("/v1/minions", "").await?.value) == MINIONS {
+                if connected(
+                    &cluster.client(master).get::<MinionList>("/v1/minions", "").await?.value,
+                ) == MINIONS
+                {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,4 +1,5 @@
-//! Three masters, a swarm, and which minion works through which master: shared by all parts of the benchmark.
+//! Three masters, a swarm, and which minion works through which master: shared by all parts of the
+//! benchmark.
 
 use super::Arguments;
 use crate::raft::group::used_by;
@@ -22,13 +23,15 @@ pub const MASTERS: usize = 3;
 /// How long a fleet may take to be where it should: ten times what is promised.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-/// How many minions are started a second at first: each costs every master some entries of the log, and two handshakes.
+/// How many minions are started a second at first: each costs every master some entries of the log,
+/// and two handshakes.
 const FIRST_PER_SECOND: usize = 100;
 
 /// Pause between two acceptances of the keys that came meanwhile.
 const ACCEPT_AGAIN: Duration = Duration::from_secs(1);
 
-/// Pause between two looks at the second sessions, and looks without a change after which those that stand are all there will be.
+/// Pause between two looks at the second sessions, and looks without a change after which those
+/// that stand are all there will be.
 const SETTLE_LOOK: Duration = Duration::from_secs(1);
 const SETTLED_LOOKS: u32 = 5;
 
@@ -70,10 +73,15 @@ impl Testbed {
             masters: MASTERS,
             dir: dir.to_path_buf(),
             // All come from one address, and all may come to one master.
-            master_extra: format!("connections_per_address_max: {}\n{}", minions * 4, arguments.extra),
+            master_extra: format!(
+                "connections_per_address_max: {}\n{}",
+                minions * 4,
+                arguments.extra
+            ),
             ..Plan::default()
         };
-        let mut cluster = Cluster::bring_up_masters(plan, &mut |what| eprintln!("… {what}")).await?;
+        let mut cluster =
+            Cluster::bring_up_masters(plan, &mut |what| eprintln!("… {what}")).await?;
         cluster.wait_for_voters(MASTERS).await?;
         let masters_alone_kib = memory_kib(&cluster);
         let fleet = &cluster.fleet;
@@ -83,7 +91,11 @@ impl Testbed {
             count: minions,
             workers: arguments.workers,
             dir: dir.join("swarm"),
-            masters: fleet.masters.iter().map(|master| format!("{}:{port}", master.address)).collect(),
+            masters: fleet
+                .masters
+                .iter()
+                .map(|master| format!("{}:{port}", master.address))
+                .collect(),
             ca_fingerprint: cluster.ca_fingerprint.clone(),
             // Without a region, minions choose by round trips, which a busy machine distorts.
             extra: format!("region: {REGION}\n{}", arguments.minion_extra),
@@ -114,7 +126,8 @@ impl Testbed {
     /// A client of all masters that run.
     pub fn client(&self) -> Client {
         let running = self.cluster.fleet.masters.iter().enumerate();
-        let running = running.filter(|(_, master)| master.process.is_some()).map(|(number, _)| number);
+        let running =
+            running.filter(|(_, master)| master.process.is_some()).map(|(number, _)| number);
         self.cluster.client_of(&running.collect::<Vec<_>>())
     }
 
@@ -139,11 +152,14 @@ impl Testbed {
     /// Waits until every minion works.
     pub async fn wait_for_all(&mut self, what: &str) -> anyhow::Result<Figures> {
         let minions = self.minions;
-        Ok(self.swarm.wait(what, PATIENCE, |figures| figures.ready == minions && figures.waiting == 0).await?)
+        Ok(self
+            .swarm
+            .wait(what, PATIENCE, |figures| figures.ready == minions && figures.waiting == 0)
+            .await?)
     }
 
-    /// Waits until the standby sessions are up, as far as there is room for them, and no minion changes its master any more: until for a
-    /// while neither has happened.
+    /// Waits until the standby sessions are up, as far as there is room for them, and no minion
+    /// changes its master any more: until for a while neither has happened.
     pub async fn settle(&mut self) -> anyhow::Result<()> {
         let mut most = 0;
         let mut quiet = 0;
@@ -159,8 +175,8 @@ impl Testbed {
         Ok(())
     }
 
-    /// Lets the whole fleet attach anew if one master has much more of it than the others. Masters are weighed by rendezvous,
-    /// so thirds come out.
+    /// Lets the whole fleet attach anew if one master has much more of it than the others. Masters
+    /// are weighed by rendezvous, so thirds come out.
     pub async fn spread(&mut self) -> anyhow::Result<()> {
         let figures = self.swarm.figures().await?;
         let most = figures.masters.values().max().copied().unwrap_or(0);
@@ -200,7 +216,8 @@ impl Testbed {
 
     /// Processor time that the masters have used so far, in microseconds.
     pub fn processor_us(&self) -> f64 {
-        let processes = self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
+        let processes =
+            self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         processes.filter_map(|process| used_by(process.id())).sum()
     }
 
@@ -222,7 +239,10 @@ pub fn metric(cluster: &Cluster, number: usize, name: &str) -> anyhow::Result<f6
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
-    let line = text.lines().find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
-    let value = line.and_then(|line| line.split(' ').nth(1)).with_context(|| format!("no metric {name}"))?;
+    let line =
+        text.lines().find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
+    let value = line
+        .and_then(|line| line.split(' ').nth(1))
+        .with_context(|| format!("no metric {name}"))?;
     Ok(value.parse()?)
 }

@@ -1,8 +1,8 @@
 //! What a fleet does while nothing breaks: it attaches, answers, and works.
 //!
-//! Each burst is reported with its effect on the Raft group: elections, and the longest heartbeat of the last minute against
-//! three quarters of its interval; and what it cost the masters' processors, which tells more than a time where the machine
-//! is busy with other things.
+//! Each burst is reported with its effect on the Raft group: elections, and the longest heartbeat
+//! of the last minute against three quarters of its interval; and what it cost the masters'
+//! processors, which tells more than a time where the machine is busy with other things.
 
 use super::Arguments;
 use super::testbed::{MASTERS, PATIENCE, Testbed};
@@ -19,7 +19,8 @@ use saltern_wire::target::TargetKind;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Pause between two looks at a job, which is the resolution of its time. A look costs a master some hundred microseconds.
+/// Pause between two looks at a job, which is the resolution of its time. A look costs a master
+/// some hundred microseconds.
 const LOOK: Duration = Duration::from_millis(10);
 
 /// How long the fleet rests before its memory is read.
@@ -55,12 +56,29 @@ impl Calm {
         Ok(Self { leader, term, entries, used_us: testbed.processor_us(), swarm_us })
     }
 
-    /// Elections since, the longest heartbeat, and what each of `count` things cost all masters' processors together.
-    async fn end(self, arguments: &Arguments, testbed: &mut Testbed, burst: &str, count: usize) -> anyhow::Result<()> {
+    /// Elections since, the longest heartbeat, and what each of `count` things cost all masters'
+    /// processors together.
+    async fn end(
+        self,
+        arguments: &Arguments,
+        testbed: &mut Testbed,
+        burst: &str,
+        count: usize,
+    ) -> anyhow::Result<()> {
         let used_us = testbed.processor_us() - self.used_us;
         let swarm_us = testbed.swarm.figures().await?.processor_us.saturating_sub(self.swarm_us);
-        arguments.put(format!("{burst}_swarm_cpu_us"), swarm_us as f64 / count.max(1) as f64, "µs", testbed.minions);
-        arguments.put(format!("{burst}_masters_cpu_us"), used_us / count.max(1) as f64, "µs", testbed.minions);
+        arguments.put(
+            format!("{burst}_swarm_cpu_us"),
+            swarm_us as f64 / count.max(1) as f64,
+            "µs",
+            testbed.minions,
+        );
+        arguments.put(
+            format!("{burst}_masters_cpu_us"),
+            used_us / count.max(1) as f64,
+            "µs",
+            testbed.minions,
+        );
         let entries = testbed.metric(self.leader, "saltern_raft_applied_index")? - self.entries;
         arguments.put(format!("{burst}_entries"), entries, "entries", testbed.minions);
         let elections = testbed.metric(self.leader, "saltern_raft_term")? - self.term;
@@ -73,21 +91,28 @@ impl Calm {
     }
 }
 
-/// What masters grew by for each minion since before they knew any of them: its key, its facts, what its first coming left behind in
-/// caches, and its sessions. And what the swarm's own processes hold.
+/// What masters grew by for each minion since before they knew any of them: its key, its facts,
+/// what its first coming left behind in caches, and its sessions. And what the swarm's own
+/// processes hold.
 pub async fn memory_of_new(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     testbed.settle().await?;
     tokio::time::sleep(REST).await;
     let more = testbed.masters_kib().saturating_sub(testbed.masters_alone_kib);
-    arguments.put("kib_per_new_minion", more as f64 / testbed.minions as f64, "KiB", testbed.minions);
+    arguments.put(
+        "kib_per_new_minion",
+        more as f64 / testbed.minions as f64,
+        "KiB",
+        testbed.minions,
+    );
     let figures = testbed.swarm.figures().await?;
     let each = figures.resident_kib as f64 / testbed.minions as f64;
     arguments.put("swarm_kib_per_minion", each, "KiB", testbed.minions);
     Ok(())
 }
 
-/// What masters hold for each minion that is attached and idle, its second session included: all three masters together, with the
-/// fleet and without it. They start anew in between, and know the fleet either way.
+/// What masters hold for each minion that is attached and idle, its second session included: all
+/// three masters together, with the fleet and without it. They start anew in between, and know the
+/// fleet either way.
 pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… what masters hold for an idle minion");
     testbed.swarm.order("stop all").await?;
@@ -120,7 +145,8 @@ pub async fn attach(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
     let began_us = testbed.wall_us();
     testbed.swarm.order("start").await?;
     let figures = testbed.wait_for_all("all minions to be attached").await?;
-    let took = last_us(testbed).context("no minion attached")?.saturating_sub(began_us) as f64 / 1e6;
+    let took =
+        last_us(testbed).context("no minion attached")?.saturating_sub(began_us) as f64 / 1e6;
     arguments.put("attach_per_s", testbed.minions as f64 / took, "minions/s", testbed.minions);
     arguments.put("attach_all_s", took, "s", testbed.minions);
     let failed = figures.dials_failed.saturating_sub(before.dials_failed);
@@ -130,7 +156,12 @@ pub async fn attach(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
 
 /// When the last minion began to work, among those that moved since the last look.
 fn last_us(testbed: &mut Testbed) -> Option<u64> {
-    testbed.moved().into_iter().filter(|moved| moved.master.is_some()).map(|moved| moved.at_us).max()
+    testbed
+        .moved()
+        .into_iter()
+        .filter(|moved| moved.master.is_some())
+        .map(|moved| moved.at_us)
+        .max()
 }
 
 /// `test.ping` to all: from the submission until every return is committed.
@@ -152,13 +183,15 @@ pub async fn ping(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resul
     calm.end(arguments, testbed, "ping", testbed.minions * arguments.repeats() as usize).await
 }
 
-/// Every round in its order: a long one among short ones has another cause than a run that slows down.
+/// Every round in its order: a long one among short ones has another cause than a run that slows
+/// down.
 fn tell_each(walls: &[f64]) {
     let each: Vec<_> = walls.iter().map(|wall| format!("{wall:.2}")).collect();
     eprintln!("… seconds, one round after the other: {}", each.join(" "));
 }
 
-/// Waits until no minion owes an answer to `jid`. If one did not return, the error names the first, and why.
+/// Waits until no minion owes an answer to `jid`. If one did not return, the error names the first,
+/// and why.
 async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
     let look = async {
         loop {
@@ -170,10 +203,17 @@ async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
             tokio::time::sleep(LOOK).await;
         }
     };
-    let job = tokio::time::timeout(PATIENCE, look).await.with_context(|| format!("{jid} is not done"))??;
+    let job = tokio::time::timeout(PATIENCE, look)
+        .await
+        .with_context(|| format!("{jid} is not done"))??;
     if job.returned != job.targeted {
         let missing = jobs::look_up(client, jid).await?.missing;
-        bail!("{jid}: {} of {} minions returned, and not {:?}", job.returned, job.targeted, missing.first());
+        bail!(
+            "{jid}: {} of {} minions returned, and not {:?}",
+            job.returned,
+            job.targeted,
+            missing.first()
+        );
     }
     Ok(())
 }
@@ -190,7 +230,12 @@ pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Re
         let jid = jobs::submit(&mut client, &job).await?.jid;
         until_done(&mut client, jid).await?;
         let mark = testbed.swarm.order(&format!("mark {name}")).await?.mark.unwrap_or_default();
-        ensure!(mark.count == testbed.minions as u64, "{jid}: it ran {} times on {}", mark.count, testbed.minions);
+        ensure!(
+            mark.count == testbed.minions as u64,
+            "{jid}: it ran {} times on {}",
+            mark.count,
+            testbed.minions
+        );
         walls.push(mark.last_us.saturating_sub(began_us) as f64 / 1e6);
     }
     tell_each(&walls);
@@ -200,7 +245,8 @@ pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Re
     Ok(())
 }
 
-/// Jobs to one minion, one after the other by several submitters, each until its return is committed.
+/// Jobs to one minion, one after the other by several submitters, each until its return is
+/// committed.
 pub async fn jobs_to_one(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… jobs to one minion");
     let count = if arguments.quick { JOBS_TO_ONE / 10 } else { JOBS_TO_ONE };
@@ -217,9 +263,16 @@ pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     let count = (returns / testbed.minions).clamp(2, JOBS_TO_ALL_MAX);
     eprintln!("… {count} jobs to all");
     let calm = Calm::begin(testbed).await?;
-    let took = submit_and_wait(&testbed.cluster, &testbed.clock, &jobs::for_all("test.ping", &[]), count).await?;
+    let took =
+        submit_and_wait(&testbed.cluster, &testbed.clock, &jobs::for_all("test.ping", &[]), count)
+            .await?;
     arguments.put("jobs_per_s_all", count as f64 / took, "jobs/s", testbed.minions);
-    arguments.put("returns_acked_per_s", (count * testbed.minions) as f64 / took, "returns/s", testbed.minions);
+    arguments.put(
+        "returns_acked_per_s",
+        (count * testbed.minions) as f64 / took,
+        "returns/s",
+        testbed.minions,
+    );
     calm.end(arguments, testbed, "jobs_to_all", count * testbed.minions).await
 }
 
@@ -248,7 +301,8 @@ pub async fn submit_and_wait(
     }
     let mut client = cluster.client(0);
     let settled = async {
-        while !client.get::<JobPage>("/v1/jobs", "limit=1&active=true").await?.value.jobs.is_empty() {
+        while !client.get::<JobPage>("/v1/jobs", "limit=1&active=true").await?.value.jobs.is_empty()
+        {
             tokio::time::sleep(LOOK).await;
         }
         anyhow::Ok(())
@@ -257,7 +311,13 @@ pub async fn submit_and_wait(
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
     let page = client.get::<JobPage>("/v1/jobs", &format!("limit={}", count.min(100))).await?.value;
     for job in page.jobs {
-        ensure!(job.returned == job.targeted, "{}: {} of {} returned", job.jid, job.returned, job.targeted);
+        ensure!(
+            job.returned == job.targeted,
+            "{}: {} of {} returned",
+            job.jid,
+            job.returned,
+            job.targeted
+        );
     }
     Ok(took)
 }

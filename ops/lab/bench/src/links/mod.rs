@@ -1,8 +1,10 @@
-//! `ops/bench links`: one minion behind a long, lossy or slow link. It needs root, for network namespaces.
+//! `ops/bench links`: one minion behind a long, lossy or slow link. It needs root, for network
+//! namespaces.
 //!
-//! **Invariants.** CUBIC is the default of every route, as on Debian, so Saltern has to select BBR itself. A download is timed
-//! from the submission of its job to the return, on a new session and with an empty cache, and counts only if the minion then
-//! has the right content. Plain TCP with BBR crosses the same link in the same run, as the anchor.
+//! **Invariants.** CUBIC is the default of every route, as on Debian, so Saltern has to select BBR
+//! itself. A download is timed from the submission of its job to the return, on a new session and
+//! with an empty cache, and counts only if the minion then has the right content. Plain TCP with
+//! BBR crosses the same link in the same run, as the anchor.
 
 pub mod testbed;
 
@@ -76,7 +78,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the median times of a download and of plain TCP, and the sessions that were lost in all rounds.
+/// Prints the median times of a download and of plain TCP, and the sessions that were lost in all
+/// rounds.
 async fn measure_long_link(
     testbed: &mut Testbed,
     arguments: &Arguments,
@@ -101,7 +104,8 @@ async fn measure_long_link(
     let ours = percentile(ours, 50);
     with_aim(Figure::new(&name, ours, "s"), seconds_max).print(arguments.output);
     Figure::new(name, percentile(plain, 50), "s").of_peer("tcp-bbr", ours).print(arguments.output);
-    Figure::new(format!("sessions_lost_loss_{loss_percent}"), lost as f64, "sessions").print(arguments.output);
+    Figure::new(format!("sessions_lost_loss_{loss_percent}"), lost as f64, "sessions")
+        .print(arguments.output);
     Ok(())
 }
 
@@ -114,7 +118,8 @@ async fn measure_slow_link(testbed: &mut Testbed, arguments: &Arguments) -> anyh
         eprintln!("… {line}");
     }
     Figure::seconds("download_1mb_128_kbit_s", took).print(arguments.output);
-    with_aim(Figure::new("sessions_lost_128_kbit", lost.len() as f64, "sessions"), 0.0).print(arguments.output);
+    with_aim(Figure::new("sessions_lost_128_kbit", lost.len() as f64, "sessions"), 0.0)
+        .print(arguments.output);
     Ok(())
 }
 

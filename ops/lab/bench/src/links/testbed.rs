@@ -1,7 +1,8 @@
-//! Masters, and one minion behind an access link, each in a network namespace: for the benchmark and for tests.
+//! Masters, and one minion behind an access link, each in a network namespace: for the benchmark
+//! and for tests.
 //!
-//! The process must be in a mount and a network namespace of its own ([`saltern_lab::inside`]). The masters reach each other
-//! without delay, and every route defaults to CUBIC.
+//! The process must be in a mount and a network namespace of its own ([`saltern_lab::inside`]). The
+//! masters reach each other without delay, and every route defaults to CUBIC.
 
 use anyhow::{Context, anyhow, ensure};
 use saltern_lab::fleet::binaries::Binaries;
@@ -25,7 +26,8 @@ use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
-/// A slow satellite or mobile link. Its queue holds four seconds' worth of bytes, as those of modems often do.
+/// A slow satellite or mobile link. Its queue holds four seconds' worth of bytes, as those of
+/// modems often do.
 pub const SLOW_LINK: AccessLink = AccessLink {
     bits_per_second: NonZeroU64::new(128_000).unwrap(),
     queue_bytes: 64_000,
@@ -48,8 +50,13 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    /// Starts `masters` masters and the minion, on a fast link, with extra lines for their configuration files.
-    pub async fn start(masters: usize, master_extra: &str, minion_extra: &str) -> anyhow::Result<Self> {
+    /// Starts `masters` masters and the minion, on a fast link, with extra lines for their
+    /// configuration files.
+    pub async fn start(
+        masters: usize,
+        master_extra: &str,
+        minion_extra: &str,
+    ) -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new().prefix("saltern-links-").tempdir()?;
         let net = Net::lay(masters, 1, Wires::Switch(Weather::CLEAR), 1)?;
         net.set_default_congestion("cubic")?;
@@ -64,7 +71,9 @@ impl Testbed {
             minions: 1,
             dir: directory.path().into(),
             // With this timing a busy machine causes no elections.
-            master_extra: format!("heartbeat_ms: 200\nelection_ms_min: 2000\nelection_ms_max: 3000\n{master_extra}"),
+            master_extra: format!(
+                "heartbeat_ms: 200\nelection_ms_min: 2000\nelection_ms_max: 3000\n{master_extra}"
+            ),
             minion_extra: format!("standby_delay_ms_max: 1000\n{minion_extra}"),
             programs: Some(Binaries { master, minion, ..found }),
             addresses: net.masters(),
@@ -74,9 +83,11 @@ impl Testbed {
         Ok(Self { cluster, net, directory })
     }
 
-    /// Puts the minion behind `link` and restarts it, so that its connections know nothing of the former link.
+    /// Puts the minion behind `link` and restarts it, so that its connections know nothing of the
+    /// former link.
     ///
-    /// Returns when the minion has its session, its subscription and, if there are several masters, its standby session.
+    /// Returns when the minion has its session, its subscription and, if there are several masters,
+    /// its standby session.
     pub async fn connect_through(&mut self, link: AccessLink) -> anyhow::Result<()> {
         self.cluster.fleet.minions[0].process = None;
         let host = self.net.minion(0).context("the network has no minion")?;
@@ -97,7 +108,8 @@ impl Testbed {
         self.run_job(jobs::for_all("test.ping", &[])).await.map(drop)
     }
 
-    /// Pushes a new file of random bytes, and returns how long the job takes that copies it to the minion.
+    /// Pushes a new file of random bytes, and returns how long the job takes that copies it to the
+    /// minion.
     pub async fn download(&self, bytes: usize) -> anyhow::Result<Duration> {
         let tree = self.directory.path().join("salt");
         let mut content = vec![0; bytes];
@@ -107,12 +119,16 @@ impl Testbed {
         self.saltern(&["files", "push", &tree.to_string_lossy()])?;
 
         let copy = self.directory.path().join("copy");
-        let job = jobs::for_all("cp.get_file", &["salt://file".into(), copy.to_string_lossy().into()]);
+        let job =
+            jobs::for_all("cp.get_file", &["salt://file".into(), copy.to_string_lossy().into()]);
         let clock = SystemClock::new();
         let returned = self.run_job(job).await?;
         let took = clock.monotonic();
 
-        ensure!(fs::read(&copy).is_ok_and(|copied| copied == content), "the file was not copied: {returned}");
+        ensure!(
+            fs::read(&copy).is_ok_and(|copied| copied == content),
+            "the file was not copied: {returned}"
+        );
         Ok(took)
     }
 
@@ -121,7 +137,8 @@ impl Testbed {
         let listener = TcpListener::bind((self.net.own_address(), 0)).await?;
         let address = listener.local_addr()?;
         let script = format!("wc -c </dev/tcp/{}/{}", address.ip(), address.port());
-        let receiver = tokio::task::spawn_blocking(move || on_host("minion-1", &["bash", "-c", &script]));
+        let receiver =
+            tokio::task::spawn_blocking(move || on_host("minion-1", &["bash", "-c", &script]));
 
         let (mut stream, _) = tokio::time::timeout(PATIENCE, listener.accept()).await??;
         let bbr = Congestion::default();
@@ -136,7 +153,11 @@ impl Testbed {
         let received = receiver.await??;
         let took = clock.monotonic();
 
-        ensure!(received.trim() == bytes.to_string(), "{} of {bytes} bytes arrived", received.trim());
+        ensure!(
+            received.trim() == bytes.to_string(),
+            "{} of {bytes} bytes arrived",
+            received.trim()
+        );
         Ok(took)
     }
 
@@ -147,21 +168,31 @@ impl Testbed {
         let view = jobs::wait(&mut client, jid, PATIENCE).await?;
 
         let lost = self.lost_sessions();
-        ensure!(view.summary.state == JobState::Done, "{} did not finish; lost sessions: {lost:#?}", job.function);
+        ensure!(
+            view.summary.state == JobState::Done,
+            "{} did not finish; lost sessions: {lost:#?}",
+            job.function
+        );
         let returned = view.returns.into_values().next();
-        Ok(returned.with_context(|| format!("{} has no return; lost sessions: {lost:#?}", job.function))?.value)
+        Ok(returned
+            .with_context(|| format!("{} has no return; lost sessions: {lost:#?}", job.function))?
+            .value)
     }
 
-    /// Returns the minion's log lines about each primary or standby session that it has lost since it was last started.
+    /// Returns the minion's log lines about each primary or standby session that it has lost since
+    /// it was last started.
     pub fn lost_sessions(&self) -> Vec<String> {
-        let log = self.cluster.fleet.minions[0].process.as_ref().map(Process::said).unwrap_or_default();
+        let log =
+            self.cluster.fleet.minions[0].process.as_ref().map(Process::said).unwrap_or_default();
         log.lines().filter(|line| line.contains(" left ")).map(str::to_owned).collect()
     }
 
-    /// Returns the congestion control algorithm (BBR, CUBIC or Reno) of each TCP connection on the host of `member`.
+    /// Returns the congestion control algorithm (BBR, CUBIC or Reno) of each TCP connection on the
+    /// host of `member`.
     pub fn congestion_algorithms(&self, member: &str) -> anyhow::Result<Vec<String>> {
         let is_algorithm = |word: &&str| ["bbr", "cubic", "reno"].contains(word);
-        let sockets = on_host(member, &["ss", "--tcp", "--info", "--numeric", "state", "established"])?;
+        let sockets =
+            on_host(member, &["ss", "--tcp", "--info", "--numeric", "state", "established"])?;
         Ok(sockets.split_whitespace().filter(is_algorithm).map(str::to_owned).collect())
     }
 
@@ -169,9 +200,16 @@ impl Testbed {
     pub fn saltern(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let fleet = &self.cluster.fleet;
         let server = format!("unix://{}", fleet.masters[0].socket().display());
-        let output = Command::new(&fleet.binaries().cli).args(arguments).env("SALTERN_SERVER", server).output()?;
+        let output = Command::new(&fleet.binaries().cli)
+            .args(arguments)
+            .env("SALTERN_SERVER", server)
+            .output()?;
 
-        ensure!(output.status.success(), "saltern {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        ensure!(
+            output.status.success(),
+            "saltern {arguments:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         Ok(String::from_utf8(output.stdout)?)
     }
 }

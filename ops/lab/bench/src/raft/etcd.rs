@@ -1,7 +1,8 @@
-//! The same writes on etcd, where it is installed: three members beside each other on this machine, with real syncs.
+//! The same writes on etcd, where it is installed: three members beside each other on this machine,
+//! with real syncs.
 //!
-//! Two clients are tried, so that no client is what is measured: `etcdctl check perf`, etcd's own, and one here that speaks to
-//! the leader's HTTP gateway over connections that stay open.
+//! Two clients are tried, so that no client is what is measured: `etcdctl check perf`, etcd's own,
+//! and one here that speaks to the leader's HTTP gateway over connections that stay open.
 
 use super::writers::{Writer, rate};
 use crate::peer::Peer;
@@ -43,7 +44,9 @@ impl Etcd {
     pub async fn start(dir: &Path) -> anyhow::Result<Option<Self>> {
         let Some(peer) = Peer::start(NAME, dir)? else { return Ok(None) };
         let mut etcd = Self { peer, leader: 0 };
-        etcd.leader = tokio::time::timeout(LEADER_PATIENCE, etcd.find_leader()).await.context("etcd has no leader")?;
+        etcd.leader = tokio::time::timeout(LEADER_PATIENCE, etcd.find_leader())
+            .await
+            .context("etcd has no leader")?;
         Ok(Some(etcd))
     }
 
@@ -78,15 +81,25 @@ impl Etcd {
         .await
     }
 
-    /// Writes per second as `etcdctl check perf` counts them, with 500 clients that want 8,000 a second; takes a minute.
+    /// Writes per second as `etcdctl check perf` counts them, with 500 clients that want 8,000 a
+    /// second; takes a minute.
     pub async fn check_perf(&self) -> anyhow::Result<f64> {
         let endpoint = format!("http://127.0.0.1:{}", self.leader);
         let mut command = tokio::process::Command::new("etcdctl");
-        command.env("ETCDCTL_API", "3").args(["--endpoints", &endpoint, "check", "perf", "--load=l"]);
+        command.env("ETCDCTL_API", "3").args([
+            "--endpoints",
+            &endpoint,
+            "check",
+            "perf",
+            "--load=l",
+        ]);
         command.stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-        let output = tokio::time::timeout(CHECK_PATIENCE, command.output()).await.context("it takes too long")??;
+        let output = tokio::time::timeout(CHECK_PATIENCE, command.output())
+            .await
+            .context("it takes too long")??;
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        throughput_in(&said).with_context(|| format!("etcdctl check perf told no throughput: {said}"))
+        throughput_in(&said)
+            .with_context(|| format!("etcdctl check perf told no throughput: {said}"))
     }
 }
 
@@ -131,14 +144,19 @@ impl Gateway {
     async fn post(&mut self, path: &str, body: &str) -> anyhow::Result<Vec<u8>> {
         let port = self.port;
         let len = body.len();
-        let request = format!("POST {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nContent-Length: {len}\r\n\r\n{body}");
+        let request = format!(
+            "POST {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nContent-Length: {len}\r\n\r\n{body}"
+        );
         self.stream.get_mut().write_all(request.as_bytes()).await?;
         let mut len = None;
         let mut good = false;
         let mut line = String::new();
         loop {
             line.clear();
-            anyhow::ensure!(self.stream.read_line(&mut line).await? > 0, "etcd closed the connection");
+            anyhow::ensure!(
+                self.stream.read_line(&mut line).await? > 0,
+                "etcd closed the connection"
+            );
             if line.starts_with("HTTP/1.1") {
                 good = line.starts_with("HTTP/1.1 200");
             }
@@ -167,8 +185,14 @@ mod tests {
 
     #[test]
     fn the_throughput_is_found_in_what_etcdctl_says() {
-        assert_eq!(throughput_in("60 / 60 Booooom !\nFAIL: Throughput too low: 3412 writes/s\n"), Some(3412.0));
-        assert_eq!(throughput_in("PASS: Throughput is 7985 writes/s\nPASS: Slowest request took 0.1s"), Some(7985.0));
+        assert_eq!(
+            throughput_in("60 / 60 Booooom !\nFAIL: Throughput too low: 3412 writes/s\n"),
+            Some(3412.0)
+        );
+        assert_eq!(
+            throughput_in("PASS: Throughput is 7985 writes/s\nPASS: Slowest request took 0.1s"),
+            Some(7985.0)
+        );
         assert_eq!(throughput_in("nothing"), None);
     }
 }

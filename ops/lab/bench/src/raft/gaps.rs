@@ -18,8 +18,14 @@ pub enum Change {
     Transfer,
 }
 
-/// The longest gap of each of `rounds`, in milliseconds, as a survivor's writers see it. They are watched for `watched`.
-pub async fn rounds(group: &mut Group, change: Change, rounds: u32, watched: Duration) -> anyhow::Result<(f64, f64)> {
+/// The longest gap of each of `rounds`, in milliseconds, as a survivor's writers see it. They are
+/// watched for `watched`.
+pub async fn rounds(
+    group: &mut Group,
+    change: Change,
+    rounds: u32,
+    watched: Duration,
+) -> anyhow::Result<(f64, f64)> {
     let mut gaps = Vec::new();
     for round in 1..=rounds {
         let gap = one(group, change, watched).await?;
@@ -42,7 +48,10 @@ async fn one(group: &mut Group, change: Change, watched: Duration) -> anyhow::Re
     match change {
         Change::Kill => group.kill(leader)?,
         Change::Transfer => {
-            group.member(leader).ask(json!({ "do": "transfer", "to": target as u64 }), ASK_WITHIN).await?;
+            group
+                .member(leader)
+                .ask(json!({ "do": "transfer", "to": target as u64 }), ASK_WITHIN)
+                .await?;
         }
     }
     let seen = watching.await??;

@@ -5,7 +5,7 @@ use crate::threads::Threads;
 use anyhow::Context;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{Environment, DIR_PLACEHOLDER, Plan};
+use saltern_lab::fleet::{DIR_PLACEHOLDER, Environment, Plan};
 use saltern_lab::relay::Distances;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -42,13 +42,18 @@ pub struct Group {
 }
 
 impl Group {
-    /// Brings the group up in a directory of its own below `above`. `extra` are lines of every member's configuration.
+    /// Brings the group up in a directory of its own below `above`. `extra` are lines of every
+    /// member's configuration.
     pub async fn start(above: &Path, extra: &str) -> anyhow::Result<Self> {
         Self::start_apart(above, extra, None).await
     }
 
     /// The same, with every member in a region of its own, and these distances between the regions.
-    pub async fn start_apart(above: &Path, extra: &str, distances: Option<Distances>) -> anyhow::Result<Self> {
+    pub async fn start_apart(
+        above: &Path,
+        extra: &str,
+        distances: Option<Distances>,
+    ) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(above)?;
         let socket = format!("{DIR_PLACEHOLDER}/{SOCKET}");
         let plan = Plan {
@@ -66,7 +71,11 @@ impl Group {
         let members = dirs.map(|(number, dir)| Member::new(number, &dir)).collect();
         let group = Self { cluster, members, _dir: dir };
         eprintln!("… accepting {MINIONS} keys");
-        group.leader().await?.ask(json!({ "do": "prepare", "minions": MINIONS }), ASK_WITHIN * 4).await?;
+        group
+            .leader()
+            .await?
+            .ask(json!({ "do": "prepare", "minions": MINIONS }), ASK_WITHIN * 4)
+            .await?;
         Ok(group)
     }
 
@@ -77,7 +86,10 @@ impl Group {
 
     /// Members that run, without `number`.
     pub fn others(&self, number: usize) -> Vec<&Member> {
-        self.members.iter().filter(|member| member.number != number && self.runs(member.number)).collect()
+        self.members
+            .iter()
+            .filter(|member| member.number != number && self.runs(member.number))
+            .collect()
     }
 
     fn runs(&self, number: usize) -> bool {
@@ -116,32 +128,46 @@ impl Group {
     }
 
     /// Waits until a member has applied `index`.
-    pub async fn wait_for(&self, number: usize, index: f64, within: Duration) -> anyhow::Result<()> {
+    pub async fn wait_for(
+        &self,
+        number: usize,
+        index: f64,
+        within: Duration,
+    ) -> anyhow::Result<()> {
         let look = async {
             while self.standing(number).await?.number("applied")? < index {
                 tokio::time::sleep(POLL).await;
             }
             anyhow::Ok(())
         };
-        let late = || format!("member {} has not applied entry {index} within {within:?}", number + 1);
+        let late =
+            || format!("member {} has not applied entry {index} within {within:?}", number + 1);
         tokio::time::timeout(within, look).await.with_context(late)?
     }
 
     /// Bytes that the members' processes have written to the disk so far.
     pub fn written(&self) -> f64 {
-        let processes = self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
+        let processes =
+            self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         processes.filter_map(|process| written_by(process.id())).sum()
     }
 
     /// Processor time that the members' processes have used so far, in microseconds.
     pub fn processor_us(&self) -> f64 {
-        let processes = self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
+        let processes =
+            self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         processes.filter_map(|process| used_by(process.id())).sum()
     }
 
     /// The threads of all members.
     pub fn threads(&self) -> Threads {
-        Threads::of(self.cluster.fleet.masters.iter().filter_map(|master| Some(master.process.as_ref()?.id())))
+        Threads::of(
+            self.cluster
+                .fleet
+                .masters
+                .iter()
+                .filter_map(|master| Some(master.process.as_ref()?.id())),
+        )
     }
 }
 
@@ -161,6 +187,10 @@ fn programs() -> anyhow::Result<Binaries> {
     let exe = std::env::current_exe()?;
     let beside = exe.parent().context("a program has a directory")?;
     let member: PathBuf = beside.join(PROGRAM);
-    anyhow::ensure!(member.is_file(), "{} is missing: `ops/bench raft` builds it", member.display());
+    anyhow::ensure!(
+        member.is_file(),
+        "{} is missing: `ops/bench raft` builds it",
+        member.display()
+    );
     Ok(Binaries { cli: exe, master: member.clone(), minion: member.clone(), swarm: member })
 }

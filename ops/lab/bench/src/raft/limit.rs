@@ -1,4 +1,5 @@
-//! What the disk allows: as many loops as there are members, each of them writing and syncing one page again and again.
+//! What the disk allows: as many loops as there are members, each of them writing and syncing one
+//! page again and again.
 
 use saltern_wire::io::Clock;
 use std::fs::File;
@@ -9,7 +10,8 @@ use std::time::Duration;
 /// Bytes that each sync covers.
 const PAGE_BYTES: usize = 4096;
 
-/// Pages of a file: it is written over from the beginning then, so that it never grows while it is measured.
+/// Pages of a file: it is written over from the beginning then, so that it never grows while it is
+/// measured.
 const PAGES: u64 = 256;
 
 /// Syncs per second that each of `loops` concurrent loops reaches in `dir`, on the average.

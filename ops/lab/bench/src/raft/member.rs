@@ -31,7 +31,10 @@ pub struct Said(Value);
 impl Said {
     /// The number called `name`.
     pub fn number(&self, name: &str) -> anyhow::Result<f64> {
-        self.0.get(name).and_then(Value::as_f64).with_context(|| format!("the member said no {name}: {}", self.0))
+        self.0
+            .get(name)
+            .and_then(Value::as_f64)
+            .with_context(|| format!("the member said no {name}: {}", self.0))
     }
 }
 
@@ -44,7 +47,9 @@ impl Member {
     /// Asks one question, and waits for its answer as long as it takes, at most `within`.
     pub async fn ask(&self, question: Value, within: Duration) -> anyhow::Result<Said> {
         let asked = tokio::time::timeout(within, self.converse(&question)).await;
-        asked.with_context(|| format!("member {} did not answer {question} within {within:?}", self.number + 1))?
+        asked.with_context(|| {
+            format!("member {} did not answer {question} within {within:?}", self.number + 1)
+        })?
     }
 
     async fn converse(&self, question: &Value) -> anyhow::Result<Said> {
@@ -52,10 +57,13 @@ impl Member {
         stream.write_all(format!("{question}\n").as_bytes()).await?;
         let mut line = String::new();
         BufReader::new(stream).read_line(&mut line).await?;
-        let answer: Value = serde_json::from_str(&line)
-            .with_context(|| format!("member {} ended while it was asked {question}", self.number + 1))?;
+        let answer: Value = serde_json::from_str(&line).with_context(|| {
+            format!("member {} ended while it was asked {question}", self.number + 1)
+        })?;
         match answer.get("error") {
-            Some(error) => anyhow::bail!("member {} cannot answer {question}: {error}", self.number + 1),
+            Some(error) => {
+                anyhow::bail!("member {} cannot answer {question}: {error}", self.number + 1)
+            }
             None => Ok(Said(answer)),
         }
     }
@@ -66,7 +74,8 @@ impl Member {
             match UnixStream::connect(&self.socket).await {
                 Ok(stream) => return Ok(stream),
                 Err(error) if tries == 0 => {
-                    return Err(error).with_context(|| format!("no connection to {}", self.socket.display()));
+                    return Err(error)
+                        .with_context(|| format!("no connection to {}", self.socket.display()));
                 }
                 Err(_) => tries -= 1,
             }

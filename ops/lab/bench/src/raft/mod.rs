@@ -1,18 +1,21 @@
-//! `ops/bench raft`: what the replicated core does on this machine: three members as processes, real files, real syncs.
+//! `ops/bench raft`: what the replicated core does on this machine: three members as processes,
+//! real files, real syncs.
 //!
 //! ```text
 //!   limit ── what the disk allows        group, member ── the processes, and questions to them
 //!   gaps, snapshot ── measurements       etcd, nats (writers) ── the same writes on a peer, with --peers
 //! ```
 //!
-//! Each rate comes with the CPU time per write, summed over all members (`…_cpu_us_N`): that tells more than a rate where
-//! the machine is busy with other things.
+//! Each rate comes with the CPU time per write, summed over all members (`…_cpu_us_N`): that tells
+//! more than a rate where the machine is busy with other things.
 //!
-//! The members are masters in everything (`cluster/bench`); the load comes from inside of the leader's process,
-//! so that the figures do not measure a client. Figures go to stdout, one JSON object a line; what is going on goes to stderr.
+//! The members are masters in everything (`cluster/bench`); the load comes from inside of the
+//! leader's process, so that the figures do not measure a client. Figures go to stdout, one JSON
+//! object a line; what is going on goes to stderr.
 //!
-//! **Invariants.** A figure is what was measured in this run. A peer's figure has its name in `peer`, and in `ratio` how many
-//! times as much ours is. Whatever was started ends with the run, and its directory goes.
+//! **Invariants.** A figure is what was measured in this run. A peer's figure has its name in
+//! `peer`, and in `ratio` how many times as much ours is. Whatever was started ends with the run,
+//! and its directory goes.
 
 pub mod etcd;
 pub mod gaps;
@@ -45,7 +48,8 @@ const CHECKED_WRITERS: u32 = 256;
 /// Writers whose bytes on the disk are counted.
 const AMPLIFIED_WRITERS: u32 = 256;
 
-/// Returns that are owed before a measurement of them begins, for each of its milliseconds: more than there will be.
+/// Returns that are owed before a measurement of them begins, for each of its milliseconds: more
+/// than there will be.
 const RETURNS_PER_MS: u64 = 60;
 
 /// How far apart members in different regions are.
@@ -79,8 +83,16 @@ pub enum Part {
 }
 
 /// Every part.
-const ALL: [Part; 8] =
-    [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer, Part::Geo, Part::Snapshot];
+const ALL: [Part; 8] = [
+    Part::Writes,
+    Part::Batched,
+    Part::Returns,
+    Part::Revoke,
+    Part::Kill,
+    Part::Transfer,
+    Part::Geo,
+    Part::Snapshot,
+];
 
 /// What the benchmark may be told.
 #[derive(Debug, Clone, clap::Args)]
@@ -163,7 +175,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         run.etcd = Etcd::start(dir.path()).await?;
         run.nats = Nats::start(dir.path()).await?;
     }
-    let near = [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer];
+    let near =
+        [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer];
     if near.iter().any(|part| arguments.wants(*part)) {
         let mut group = Group::start(dir.path(), &arguments.extra).await?;
         run.near(&mut group).await?;
@@ -188,7 +201,14 @@ impl Run<'_> {
     }
 
     /// What a peer did, beside what we did: `ours`.
-    fn put_peer(&self, peer: &'static str, name: impl Into<String>, value: f64, ours: f64, unit: &'static str) {
+    fn put_peer(
+        &self,
+        peer: &'static str,
+        name: impl Into<String>,
+        value: f64,
+        ours: f64,
+        unit: &'static str,
+    ) {
         Figure::new(name, value, unit).of_peer(peer, ours).print(self.arguments.output);
     }
 
@@ -223,7 +243,8 @@ impl Run<'_> {
     async fn writes(&self, group: &Group) -> anyhow::Result<()> {
         eprintln!("… what the disk allows");
         let dir = self.arguments.dir();
-        let limit = limit::fdatasync_per_s(&dir, MEMBERS, self.arguments.within(), &self.clock).await?;
+        let limit =
+            limit::fdatasync_per_s(&dir, MEMBERS, self.arguments.within(), &self.clock).await?;
         self.put("fdatasync_per_s", limit, "syncs/s");
         for writers in self.arguments.writers() {
             eprintln!("… single writes by {writers}");
@@ -237,8 +258,13 @@ impl Run<'_> {
             self.put(format!("write_p50_ms_{writers}"), said.number("p50_ms")?, "ms");
             self.put(format!("write_p99_ms_{writers}"), said.number("p99_ms")?, "ms");
             self.put(format!("write_cpu_us_{writers}"), used, "µs");
-            let switches: u64 = group.threads().since(&threads).values().map(|usage| usage.switches).sum();
-            self.put(format!("write_switches_{writers}"), switches as f64 / said.number("count")?, "switches");
+            let switches: u64 =
+                group.threads().since(&threads).values().map(|usage| usage.switches).sum();
+            self.put(
+                format!("write_switches_{writers}"),
+                switches as f64 / said.number("count")?,
+                "switches",
+            );
             if writers == 1 {
                 self.put_peer("fdatasync", &name, limit, rate, "syncs/s");
             }
@@ -249,10 +275,17 @@ impl Run<'_> {
             }
             let Some(etcd) = &self.etcd else { continue };
             eprintln!("… the same on etcd");
-            let theirs = etcd.through_gateway(writers, self.arguments.within(), &self.clock).await?;
+            let theirs =
+                etcd.through_gateway(writers, self.arguments.within(), &self.clock).await?;
             self.put_peer(etcd::NAME, &name, theirs, rate, "writes/s");
             if writers == CHECKED_WRITERS && !self.arguments.quick {
-                self.put_peer(etcd::CHECKED_NAME, &name, etcd.check_perf().await?, rate, "writes/s");
+                self.put_peer(
+                    etcd::CHECKED_NAME,
+                    &name,
+                    etcd.check_perf().await?,
+                    rate,
+                    "writes/s",
+                );
             }
         }
         Ok(())
@@ -278,7 +311,8 @@ impl Run<'_> {
     async fn load(&self, group: &Group, how: &str, writers: u32) -> anyhow::Result<Said> {
         let within = self.arguments.within();
         let leader = group.leader().await?;
-        let question = json!({ "do": how, "writers": writers, "millis": within.as_millis() as u64 });
+        let question =
+            json!({ "do": how, "writers": writers, "millis": within.as_millis() as u64 });
         leader.ask(question, within + ASK_WITHIN).await
     }
 
@@ -286,12 +320,17 @@ impl Run<'_> {
         eprintln!("… revocations, alone and beside returns of 16 MiB");
         let within = self.arguments.within();
         for (large, name) in [(false, "revoke_ms"), (true, "revoke_under_16mib_returns_ms")] {
-            let question = json!({ "do": "revoke", "large": large, "millis": within.as_millis() as u64 });
+            let question =
+                json!({ "do": "revoke", "large": large, "millis": within.as_millis() as u64 });
             let said = group.leader().await?.ask(question, within + ASK_WITHIN).await?;
             self.put(format!("{name}_p50"), said.number("p50_ms")?, "ms");
             self.put(format!("{name}_p99"), said.number("p99_ms")?, "ms");
             if large {
-                self.put("returns_16mib_mib_per_s", said.number("large_mib")? / within.as_secs_f64(), "MiB/s");
+                self.put(
+                    "returns_16mib_mib_per_s",
+                    said.number("large_mib")? / within.as_secs_f64(),
+                    "MiB/s",
+                );
             }
         }
         Ok(())
@@ -325,7 +364,11 @@ impl Run<'_> {
         self.put(format!("snapshot_{size}_s"), took.made + took.shipped, "s");
         self.put(format!("snapshot_{size}_made_s"), took.made, "s");
         self.put(format!("snapshot_{size}_shipped_s"), took.shipped, "s");
-        self.put(format!("snapshot_{size}_elections"), f64::from(u8::from(!took.led_on)), "elections");
+        self.put(
+            format!("snapshot_{size}_elections"),
+            f64::from(u8::from(!took.led_on)),
+            "elections",
+        );
         self.put(format!("restart_{size}_s"), took.restarted, "s");
         Ok(())
     }

@@ -1,9 +1,10 @@
-//! The same writes on NATS JetStream, where it is installed: a stream with three replicas in files, beside each other on this
-//! machine.
+//! The same writes on NATS JetStream, where it is installed: a stream with three replicas in files,
+//! beside each other on this machine.
 //!
-//! **What is compared.** JetStream acknowledges a message that a majority of the replicas holds; its disk syncs follow, by default
-//! after two minutes (`sync_interval`, nats.io's documentation of JetStream's configuration). Versions from 2.10 know
-//! `sync_interval: always`, which is asked for where it is understood: the figure's name says which of the two was measured.
+//! **What is compared.** JetStream acknowledges a message that a majority of the replicas holds;
+//! its disk syncs follow, by default after two minutes (`sync_interval`, nats.io's documentation of
+//! JetStream's configuration). Versions from 2.10 know `sync_interval: always`, which is asked for
+//! where it is understood: the figure's name says which of the two was measured.
 
 use super::writers::{Writer, rate};
 use crate::peer::{MEMBERS, Peer};
@@ -44,7 +45,10 @@ impl Nats {
     pub async fn start(dir: &Path) -> anyhow::Result<Option<Self>> {
         let Some(peer) = Peer::start("nats", dir)? else { return Ok(None) };
         let made = tokio::time::timeout(START_PATIENCE, make_stream(&peer.ports)).await;
-        Ok(Some(Self { peer, port: made.context("no stream can be made: the members do not find each other")? }))
+        Ok(Some(Self {
+            peer,
+            port: made.context("no stream can be made: the members do not find each other")?,
+        }))
     }
 
     /// Its name in figures.
@@ -84,14 +88,17 @@ impl Writer for Publishing {
     }
 }
 
-/// Makes the stream and finds the member that leads it: a client elsewhere would measure one more hop.
+/// Makes the stream and finds the member that leads it: a client elsewhere would measure one more
+/// hop.
 async fn make_stream(ports: &[u16]) -> u16 {
     let wanted = json!({ "name": "BENCH", "subjects": ["bench.*"], "num_replicas": MEMBERS, "storage": "file" });
     loop {
         if let Ok(mut connection) = Connection::open(ports[0]).await
-            && let Ok(answer) = connection.ask("$JS.API.STREAM.CREATE.BENCH", &wanted.to_string()).await
+            && let Ok(answer) =
+                connection.ask("$JS.API.STREAM.CREATE.BENCH", &wanted.to_string()).await
             && let Some(leader) = answer["cluster"]["leader"].as_str()
-            && let Some(number) = leader.strip_prefix("nats-").and_then(|number| number.parse::<usize>().ok())
+            && let Some(number) =
+                leader.strip_prefix("nats-").and_then(|number| number.parse::<usize>().ok())
             && let Some(port) = ports.get(number)
         {
             return *port;
@@ -113,7 +120,10 @@ impl Connection {
         let mut greeting = String::new();
         connection.stream.read_line(&mut greeting).await?;
         anyhow::ensure!(greeting.starts_with("INFO "), "that is no nats-server: {greeting}");
-        let hello = format!("CONNECT {{\"verbose\":false,\"pedantic\":false}}\r\nSUB {} 1\r\n", connection.inbox()?);
+        let hello = format!(
+            "CONNECT {{\"verbose\":false,\"pedantic\":false}}\r\nSUB {} 1\r\n",
+            connection.inbox()?
+        );
         connection.stream.write_all(hello.as_bytes()).await?;
         Ok(connection)
     }
@@ -132,7 +142,10 @@ impl Connection {
     async fn answer(&mut self) -> anyhow::Result<Value> {
         loop {
             let mut line = String::new();
-            anyhow::ensure!(self.stream.read_line(&mut line).await? > 0, "the member has closed the connection");
+            anyhow::ensure!(
+                self.stream.read_line(&mut line).await? > 0,
+                "the member has closed the connection"
+            );
             if line.starts_with("PING") {
                 self.stream.write_all(b"PONG\r\n").await?;
                 continue;
@@ -146,7 +159,10 @@ impl Connection {
                 .next_back()
                 .and_then(|len| len.parse().ok())
                 .context("a message without length")?;
-            anyhow::ensure!(len <= ANSWER_BYTES_MAX, "an answer of {len} bytes: at most {ANSWER_BYTES_MAX} are taken");
+            anyhow::ensure!(
+                len <= ANSWER_BYTES_MAX,
+                "an answer of {len} bytes: at most {ANSWER_BYTES_MAX} are taken"
+            );
             let mut body = vec![0; len + 2];
             self.stream.read_exact(&mut body).await?;
             return Ok(serde_json::from_slice(&body[..len])?);

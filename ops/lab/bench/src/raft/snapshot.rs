@@ -1,4 +1,5 @@
-//! A large state: made into a snapshot, shipped to a member that was away for too long, installed there; and loaded at a start.
+//! A large state: made into a snapshot, shipped to a member that was away for too long, installed
+//! there; and loaded at a start.
 
 use super::group::{ASK_WITHIN, Group};
 use anyhow::Context;
@@ -17,7 +18,8 @@ const WRITERS: u32 = 16;
 pub struct Took {
     /// A snapshot of it was made, while others wrote.
     pub made: f64,
-    /// From the start of the member that needs it until it had applied what the others had at that time, while others wrote.
+    /// From the start of the member that needs it until it had applied what the others had at that
+    /// time, while others wrote.
     pub shipped: f64,
     /// From the start of a member that has it until it serves.
     pub restarted: f64,

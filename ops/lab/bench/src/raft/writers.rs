@@ -11,7 +11,8 @@ pub trait Writer: Send + 'static {
     fn write(&mut self) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
-/// Writes per second of so many writers; `open` connects the one of a number, from 0. An error of any ends it.
+/// Writes per second of so many writers; `open` connects the one of a number, from 0. An error of
+/// any ends it.
 pub async fn rate<W: Writer, O>(
     writers: u32,
     within: Duration,

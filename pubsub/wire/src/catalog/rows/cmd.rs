@@ -82,9 +82,8 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "source, args=None, cwd=None, stdin=None, runas=None, group=None, shell=None, \
              python_shell=False, env: any=None, template=None, umask=None, hide_output=False, \
-             timeout: any=None, saltenv=None, success_retcodes: any=None, \
-             success_stdout: any=None, success_stderr: any=None, source_hash=None, \
-             context: any=None"
+             timeout: any=None, saltenv=None, success_retcodes: any=None, success_stdout: \
+             any=None, success_stderr: any=None, source_hash=None, context: any=None"
         ),
         runner: Runner::Module,
         flags: &[],

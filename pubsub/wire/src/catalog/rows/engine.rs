@@ -201,8 +201,8 @@ pub(super) const ROWS: &[Entry] = &[
         summary: "Does what a plan said, and refuses the rest. The master adds the plan's \
                   arguments.",
         parameters: parameters!(
-            "plan, mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None"
+            "plan, mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: \
+             any=None, failhard: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -232,8 +232,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.high",
         summary: "Applies declarations that are given as data.",
         parameters: parameters!(
-            "data: any, test: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None"
+            "data: any, test: any=None, queue=False, saltenv=None, pillarenv=None, pillar: \
+             any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -366,8 +366,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.single",
         summary: "Applies one state function.",
         parameters: parameters!(
-            "fun, name, test: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, **kwargs"
+            "fun, name, test: any=None, queue=False, saltenv=None, pillarenv=None, pillar: \
+             any=None, **kwargs"
         ),
         runner: Runner::Engine,
         flags: &[

@@ -15,10 +15,10 @@ pub(super) const ROWS: &[Entry] = &[
         name: "file.blockreplace",
         summary: "Replaces the text between two markers and returns the difference.",
         parameters: parameters!(
-            "path, marker_start='#-- start managed zone --', \
-             marker_end='#-- end managed zone --', content='', append_if_not_found=False, \
-             prepend_if_not_found=False, backup: any='.bak', dry_run=False, show_changes=True, \
-             append_newline=False, insert_before_match=None, insert_after_match=None"
+            "path, marker_start='#-- start managed zone --', marker_end='#-- end managed zone --', \
+             content='', append_if_not_found=False, prepend_if_not_found=False, backup: \
+             any='.bak', dry_run=False, show_changes=True, append_newline=False, \
+             insert_before_match=None, insert_after_match=None"
         ),
         runner: Runner::Module,
         flags: &[],

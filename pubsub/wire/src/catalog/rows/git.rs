@@ -86,8 +86,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "git.fetch",
         summary: "Fetches from a remote and returns what git said.",
         parameters: parameters!(
-            "cwd, remote=None, force=False, refspecs=None, opts='', user=None, \
-             identity: any=None, saltenv='base'"
+            "cwd, remote=None, force=False, refspecs=None, opts='', user=None, identity: any=None, \
+             saltenv='base'"
         ),
         runner: Runner::Module,
         flags: &[],

@@ -36,12 +36,12 @@ pub(super) const ROWS: &[Entry] = &[
         name: "pkg.install",
         summary: "Installs or upgrades packages; returns old and new versions.",
         parameters: parameters!(
-            "name=None, refresh=False, fromrepo=None, skip_verify=False, debconf=None, \
-             pkgs: any=None, sources: any=None, reinstall=False, downloadonly=False, \
-             ignore_epoch: any=None, normalize=True, version=None, install_recommends=True, \
-             only_upgrade=False, force_conf_new=False, update_holds=False, cache_valid_time=0, \
-             enablerepo=None, disablerepo=None, disableexcludes=None, sysupgrade=False, \
-             saltenv='base', lock_timeout=120"
+            "name=None, refresh=False, fromrepo=None, skip_verify=False, debconf=None, pkgs: \
+             any=None, sources: any=None, reinstall=False, downloadonly=False, ignore_epoch: \
+             any=None, normalize=True, version=None, install_recommends=True, only_upgrade=False, \
+             force_conf_new=False, update_holds=False, cache_valid_time=0, enablerepo=None, \
+             disablerepo=None, disableexcludes=None, sysupgrade=False, saltenv='base', \
+             lock_timeout=120"
         ),
         runner: Runner::Module,
         flags: &[Flag::RunsCodeIn("sources")],

@@ -1,4 +1,5 @@
-//! One ed25519 key that several masters hold in shares: enough of them sign together, fewer can do nothing with what they have.
+//! One ed25519 key that several masters hold in shares: enough of them sign together, fewer can do
+//! nothing with what they have.
 //!
 //! ```text
 //!   drawn whole ─▶ the share of its only holder
@@ -6,13 +7,16 @@
 //!   signing:  commit ─▶ sign ─▶ aggregate ─▶ an ordinary ed25519 signature        FROST, RFC 9591
 //! ```
 //!
-//! Shares are points of a polynomial whose value at zero is the key (Shamir's secret sharing); a master's id is its place on it.
-//! When the holders change, each dealer hides its weighted share in a polynomial of its own, and a new holder adds up the values
-//! that it is given. So the key is never assembled, its public half stays what it was, and shares from before and after do not
-//! fit together. Each dealer publishes a [`DealerCommitment`], against which the holders check its parts.
+//! Shares are points of a polynomial whose value at zero is the key (Shamir's secret sharing); a
+//! master's id is its place on it. When the holders change, each dealer hides its weighted share in
+//! a polynomial of its own, and a new holder adds up the values that it is given. So the key is
+//! never assembled, its public half stays what it was, and shares from before and after do not fit
+//! together. Each dealer publishes a [`DealerCommitment`], against which the holders check its
+//! parts.
 //!
-//! **Invariant.** A master that answers for a [`Sharing`] twice gives the same parts: its polynomial follows from its share and
-//! from everything that the sharing says. Who may ask, and for which sharing, is the caller's affair.
+//! **Invariant.** A master that answers for a [`Sharing`] twice gives the same parts: its
+//! polynomial follows from its share and from everything that the sharing says. Who may ask, and
+//! for which sharing, is the caller's affair.
 
 mod feldman;
 
@@ -48,7 +52,8 @@ pub enum ThresholdError {
     WrongPart(MasterId),
 }
 
-/// One master's share of a key, or the whole key if it is the only holder. Wiped from memory when dropped.
+/// One master's share of a key, or the whole key if it is the only holder. Wiped from memory when
+/// dropped.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Share(Zeroizing<[u8; 32]>);
 
@@ -69,7 +74,8 @@ pub struct Holders {
     pub shares: Vec<(MasterId, PublicKey)>,
 }
 
-/// Shares are to go from some masters to others, without a moment at which any master has the whole key.
+/// Shares are to go from some masters to others, without a moment at which any master has the whole
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sharing {
     /// Above that of every sharing before.
@@ -101,7 +107,8 @@ pub struct Custody {
     pub holders: Holders,
     /// What is under way.
     pub sharing: Option<Sharing>,
-    /// The commitments of the dealers of `sharing`, in their order. Empty while no sharing is under way.
+    /// The commitments of the dealers of `sharing`, in their order. Empty while no sharing is under
+    /// way.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commitments: Vec<DealerCommitment>,
     /// The holders that were reported for dealing wrongly, with at most one report for each.
@@ -138,7 +145,10 @@ impl Share {
     /// From what [`Share::to_bytes`] gave.
     pub fn from_bytes(bytes: &Zeroizing<[u8; 32]>) -> Result<Self, ThresholdError> {
         let scalar: Option<Scalar> = Scalar::from_canonical_bytes(**bytes).into();
-        scalar.filter(|scalar| *scalar != Scalar::ZERO).map(Self::of).ok_or(ThresholdError::Malformed("a share"))
+        scalar
+            .filter(|scalar| *scalar != Scalar::ZERO)
+            .map(Self::of)
+            .ok_or(ThresholdError::Malformed("a share"))
     }
 
     /// The secret bytes, for the disk.
@@ -155,7 +165,8 @@ impl Share {
         PublicKey((ED25519_BASEPOINT_POINT * self.scalar()).compress().to_bytes())
     }
 
-    /// Diffie-Hellman between two whole keys: the holder of `other` comes to the same bytes with this key's public half.
+    /// Diffie-Hellman between two whole keys: the holder of `other` comes to the same bytes with
+    /// this key's public half.
     pub fn agree(&self, other: &PublicKey) -> Result<Zeroizing<[u8; 32]>, ThresholdError> {
         let shared = (point(other)?.mul_by_cofactor() * self.scalar()).compress();
         Ok(Zeroizing::new(blake3::derive_key("saltern 2026 agreed key", shared.as_bytes())))
@@ -165,10 +176,16 @@ impl Share {
     pub fn part_for(&self, own: MasterId, holder: MasterId, sharing: &Sharing) -> Self {
         let at = place(holder);
         let coefficients = self.polynomial(own, sharing);
-        Self::of(coefficients.iter().rev().fold(Scalar::ZERO, |value, coefficient| value * at + coefficient))
+        Self::of(
+            coefficients
+                .iter()
+                .rev()
+                .fold(Scalar::ZERO, |value, coefficient| value * at + coefficient),
+        )
     }
 
-    /// Returns the coefficients of the polynomial of the dealer `own`, lowest degree first. The first is its weighted share.
+    /// Returns the coefficients of the polynomial of the dealer `own`, lowest degree first. The
+    /// first is its weighted share.
     fn polynomial(&self, own: MasterId, sharing: &Sharing) -> Zeroizing<Vec<Scalar>> {
         let mut coefficients = Zeroizing::new(Vec::with_capacity(usize::from(sharing.threshold)));
         coefficients.push(weight(&sharing.dealers, own, Scalar::ZERO) * self.scalar());
@@ -176,7 +193,9 @@ impl Share {
         let said = encode(sharing);
         for degree in 1..sharing.threshold {
             let mut hasher = blake3::Hasher::new_keyed(&self.0);
-            coefficients.push(scalar_of(hasher.update(b"saltern sharing").update(&degree.to_be_bytes()).update(&said)));
+            coefficients.push(scalar_of(
+                hasher.update(b"saltern sharing").update(&degree.to_be_bytes()).update(&said),
+            ));
         }
         coefficients
     }
@@ -186,17 +205,27 @@ impl Share {
         Self::of(parts.iter().map(Self::scalar).sum())
     }
 
-    /// The whole key, out of as many shares of one sharing as sign together. Out of others it is nonsense: compare its public half.
+    /// The whole key, out of as many shares of one sharing as sign together. Out of others it is
+    /// nonsense: compare its public half.
     pub fn combine(shares: &[(MasterId, Self)]) -> Self {
         let ids: Vec<MasterId> = shares.iter().map(|(holder, _)| *holder).collect();
-        Self::of(shares.iter().map(|(holder, share)| weight(&ids, *holder, Scalar::ZERO) * share.scalar()).sum())
+        Self::of(
+            shares
+                .iter()
+                .map(|(holder, share)| weight(&ids, *holder, Scalar::ZERO) * share.scalar())
+                .sum(),
+        )
     }
 
-    /// Signs with a whole key, as RFC 8032 (section 5.1.6) does once it has its scalar. The same message gives the same bytes.
+    /// Signs with a whole key, as RFC 8032 (section 5.1.6) does once it has its scalar. The same
+    /// message gives the same bytes.
     pub fn sign_alone(&self, message: &[u8]) -> Signature {
-        let nonce = scalar_of(blake3::Hasher::new_keyed(&self.0).update(b"saltern nonce").update(message));
+        let nonce =
+            scalar_of(blake3::Hasher::new_keyed(&self.0).update(b"saltern nonce").update(message));
         let commitment = (ED25519_BASEPOINT_POINT * nonce).compress().to_bytes();
-        let challenge = frost::Ed25519Sha512::H2(&[commitment.as_slice(), &self.public_key().0, message].concat());
+        let challenge = frost::Ed25519Sha512::H2(
+            &[commitment.as_slice(), &self.public_key().0, message].concat(),
+        );
         let mut signature = [0; 64];
         signature[..32].copy_from_slice(&commitment);
         signature[32..].copy_from_slice((nonce + challenge * self.scalar()).as_bytes());
@@ -211,7 +240,8 @@ fn scalar_of(hasher: &blake3::Hasher) -> Scalar {
     Scalar::from_bytes_mod_order_wide(&wide)
 }
 
-/// A master's place on the polynomial. Ids begin at 1, so no share is the value at zero, which is the key.
+/// A master's place on the polynomial. Ids begin at 1, so no share is the value at zero, which is
+/// the key.
 fn place(master: MasterId) -> Scalar {
     Scalar::from(master.0)
 }
@@ -240,7 +270,8 @@ impl Holders {
         self.shares.iter().find(|(holder, _)| *holder == master).map(|(_, public)| *public)
     }
 
-    /// Whether these are shares of the key whose public half is `key`: any `threshold` of them make it up.
+    /// Whether these are shares of the key whose public half is `key`: any `threshold` of them make
+    /// it up.
     pub fn fit(&self, key: &PublicKey) -> Result<(), ThresholdError> {
         let threshold = usize::from(self.threshold);
         let misfit = || ThresholdError::Protocol("they are not shares of one key".into());
@@ -275,11 +306,14 @@ pub struct Commitment {
 impl Commitment {
     /// Whether signers can work with it. One that is malformed would make every other signer fail.
     pub fn is_well_formed(&self) -> bool {
-        [self.hiding, self.binding].iter().all(|bytes| frost::round1::NonceCommitment::deserialize(bytes).is_ok())
+        [self.hiding, self.binding]
+            .iter()
+            .all(|bytes| frost::round1::NonceCommitment::deserialize(bytes).is_ok())
     }
 }
 
-/// The secret behind a [`Commitment`]. Signing takes it, because a second signature with it would give the share away.
+/// The secret behind a [`Commitment`]. Signing takes it, because a second signature with it would
+/// give the share away.
 pub struct Nonces(frost::round1::SigningNonces);
 
 /// A signer's part of a signature.
@@ -300,14 +334,19 @@ pub struct Ceremony<'a> {
 }
 
 /// Begins a signature: the commitment goes to the master that collects them.
-pub fn commit(share: &Share, entropy: &dyn Entropy) -> Result<(Nonces, Commitment), ThresholdError> {
+pub fn commit(
+    share: &Share,
+    entropy: &dyn Entropy,
+) -> Result<(Nonces, Commitment), ThresholdError> {
     let signing = frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol)?;
     let (nonces, commitments) = frost::round1::commit(&signing, &mut Drawn(entropy));
     let bytes = |nonce: &frost::round1::NonceCommitment| {
-        let bytes: [u8; 32] = nonce.serialize().map_err(protocol)?.try_into().map_err(|_| malformed_commitment())?;
+        let bytes: [u8; 32] =
+            nonce.serialize().map_err(protocol)?.try_into().map_err(|_| malformed_commitment())?;
         Ok::<_, ThresholdError>(bytes)
     };
-    let commitment = Commitment { hiding: bytes(commitments.hiding())?, binding: bytes(commitments.binding())? };
+    let commitment =
+        Commitment { hiding: bytes(commitments.hiding())?, binding: bytes(commitments.binding())? };
     Ok((Nonces(nonces), commitment))
 }
 
@@ -317,8 +356,9 @@ fn malformed_commitment() -> ThresholdError {
 
 impl Ceremony<'_> {
     fn package(&self) -> Result<frost::SigningPackage, ThresholdError> {
-        let read =
-            |bytes: &[u8; 32]| frost::round1::NonceCommitment::deserialize(bytes).map_err(|_| malformed_commitment());
+        let read = |bytes: &[u8; 32]| {
+            frost::round1::NonceCommitment::deserialize(bytes).map_err(|_| malformed_commitment())
+        };
         let mut commitments = BTreeMap::new();
         for (master, Commitment { hiding, binding }) in self.commitments {
             let both = frost::round1::SigningCommitments::new(read(hiding)?, read(binding)?);
@@ -332,21 +372,42 @@ impl Ceremony<'_> {
     }
 
     /// The part of the holder `own`, which committed to `nonces`.
-    pub fn sign(&self, share: &Share, own: MasterId, nonces: Nonces) -> Result<PartialSignature, ThresholdError> {
-        let signing = frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol)?;
+    pub fn sign(
+        &self,
+        share: &Share,
+        own: MasterId,
+        nonces: Nonces,
+    ) -> Result<PartialSignature, ThresholdError> {
+        let signing =
+            frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol)?;
         let verifying = frost::keys::VerifyingShare::from(signing);
         let threshold = self.holders.threshold;
-        let key = frost::keys::KeyPackage::new(identifier(own)?, signing, verifying, self.verifying_key()?, threshold);
-        let part = frost::round2::sign(&self.package()?, &nonces.0, &key).map_err(protocol)?.serialize();
-        part.try_into().map(PartialSignature).map_err(|_| ThresholdError::Malformed("a part of a signature"))
+        let key = frost::keys::KeyPackage::new(
+            identifier(own)?,
+            signing,
+            verifying,
+            self.verifying_key()?,
+            threshold,
+        );
+        let part =
+            frost::round2::sign(&self.package()?, &nonces.0, &key).map_err(protocol)?.serialize();
+        part.try_into()
+            .map(PartialSignature)
+            .map_err(|_| ThresholdError::Malformed("a part of a signature"))
     }
 
     /// The signature, from the parts of all who committed. It verifies under the key as any other.
-    pub fn aggregate(&self, parts: &BTreeMap<MasterId, PartialSignature>) -> Result<Signature, ThresholdError> {
+    pub fn aggregate(
+        &self,
+        parts: &BTreeMap<MasterId, PartialSignature>,
+    ) -> Result<Signature, ThresholdError> {
         let mut read = BTreeMap::new();
         for (master, part) in parts {
             let part = frost::round2::SignatureShare::deserialize(&part.0);
-            read.insert(identifier(*master)?, part.map_err(|_| ThresholdError::WrongPart(*master))?);
+            read.insert(
+                identifier(*master)?,
+                part.map_err(|_| ThresholdError::WrongPart(*master))?,
+            );
         }
         let mut verifying = BTreeMap::new();
         for (master, public) in &self.holders.shares {
@@ -357,7 +418,9 @@ impl Ceremony<'_> {
         let keys = frost::keys::PublicKeyPackage::new(verifying, self.verifying_key()?, threshold);
         let blame = |error: frost::Error| {
             let culprits = error.culprits();
-            let culprit = parts.keys().find(|master| identifier(**master).is_ok_and(|id| culprits.contains(&id)));
+            let culprit = parts
+                .keys()
+                .find(|master| identifier(**master).is_ok_and(|id| culprits.contains(&id)));
             culprit.map_or_else(|| protocol(error), |master| ThresholdError::WrongPart(*master))
         };
         signature(&frost::aggregate(&self.package()?, &read, &keys).map_err(blame)?)

@@ -44,7 +44,10 @@ impl Held {
         let number = self.holders.number + 1;
         let sharing = Sharing { number, dealers: ids(dealers), holders: ids(holders), threshold };
         let add_up = |holder: &MasterId| {
-            let parts = sharing.dealers.iter().map(|dealer| self.shares[dealer].part_for(*dealer, *holder, &sharing));
+            let parts = sharing
+                .dealers
+                .iter()
+                .map(|dealer| self.shares[dealer].part_for(*dealer, *holder, &sharing));
             (*holder, Share::add_up(&parts.collect::<Vec<_>>()))
         };
         let shares: BTreeMap<_, _> = sharing.holders.iter().map(add_up).collect();
@@ -62,19 +65,25 @@ impl Held {
             nonces.insert(MasterId(*signer), secret);
             commitments.insert(MasterId(*signer), public);
         }
-        let ceremony = Ceremony { key: &self.key, holders: &self.holders, commitments: &commitments, message };
+        let ceremony =
+            Ceremony { key: &self.key, holders: &self.holders, commitments: &commitments, message };
         let mut parts = BTreeMap::new();
         for (signer, share) in signers {
             let signer = MasterId(*signer);
-            parts.insert(signer, ceremony.sign(share, signer, nonces.remove(&signer).expect("committed"))?);
+            parts.insert(
+                signer,
+                ceremony.sign(share, signer, nonces.remove(&signer).expect("committed"))?,
+            );
         }
         ceremony.aggregate(&parts)
     }
 
     fn signs(&self, signers: &[u64]) -> bool {
-        let signers: Vec<_> = signers.iter().map(|signer| (*signer, &self.shares[&MasterId(*signer)])).collect();
+        let signers: Vec<_> =
+            signers.iter().map(|signer| (*signer, &self.shares[&MasterId(*signer)])).collect();
         // `verify` frames its message: one byte for the length of an empty context.
-        self.sign(&signers, b"\0hello").is_ok_and(|signature| self.key.verify("", b"hello", &signature).is_ok())
+        self.sign(&signers, b"\0hello")
+            .is_ok_and(|signature| self.key.verify("", b"hello", &signature).is_ok())
     }
 }
 
@@ -93,7 +102,8 @@ fn a_majority_signs_as_the_whole_key_did_and_fewer_do_not() {
     assert!(!three.signs(&[1]) && !three.signs(&[3]));
     assert!(five.signs(&[2, 4, 1_000_007]) && !five.signs(&[2, 4]));
     let combined = |ids: &[u64]| {
-        let shares: Vec<_> = ids.iter().map(|id| (MasterId(*id), five.shares[&MasterId(*id)].clone())).collect();
+        let shares: Vec<_> =
+            ids.iter().map(|id| (MasterId(*id), five.shares[&MasterId(*id)].clone())).collect();
         Share::combine(&shares).public_key()
     };
     assert_eq!(combined(&[2, 3, 5]), five.key, "the key comes back out of a majority");
@@ -140,7 +150,10 @@ fn a_dealer_that_is_asked_again_gives_the_same_and_for_another_sharing_something
 #[test]
 fn bytes_that_are_no_share_are_refused() {
     for bytes in [[0; 32], [0xff; 32]] {
-        assert_eq!(Share::from_bytes(&Zeroizing::new(bytes)), Err(ThresholdError::Malformed("a share")));
+        assert_eq!(
+            Share::from_bytes(&Zeroizing::new(bytes)),
+            Err(ThresholdError::Malformed("a share"))
+        );
     }
     let share = Share::whole(&Zeroizing::new([5; 32]));
     assert_eq!(Share::from_bytes(&share.to_bytes()), Ok(share.clone()));
@@ -183,6 +196,7 @@ fn commitments_expose_a_wrong_part_a_wrong_share_and_a_wrong_degree() {
     let of_another_share = DealerCommitment::new(&held.shares[&MasterId(3)], dealer, &sharing);
     assert!(!of_another_share.fits_share(dealer, &held.holders, &sharing));
 
-    let of_higher_degree = DealerCommitment::new(share, dealer, &Sharing { threshold: 3, ..sharing.clone() });
+    let of_higher_degree =
+        DealerCommitment::new(share, dealer, &Sharing { threshold: 3, ..sharing.clone() });
     assert!(!of_higher_degree.fits_share(dealer, &held.holders, &sharing));
 }

@@ -22,21 +22,33 @@ fn postgres_roles(machine: &Sandbox) {
     machine.holds("postgres_user.absent", json!({"name": "ada"}));
     machine.converges("postgres_user.present", json!({"name": HOSTILE, "login": false}));
     machine.converges("postgres_user.present", ada.clone());
-    let changes =
-        machine.converges("postgres_user.present", with(&ada, json!({"encrypted": "scram-sha-256", "createdb": true})));
+    let changes = machine.converges(
+        "postgres_user.present",
+        with(&ada, json!({"encrypted": "scram-sha-256", "createdb": true})),
+    );
     assert_eq!(changes, json!({"ada": {"createdb": true, "password": true}}));
     machine.holds("postgres_user.present", ada);
 
-    let as_ada = json!({"name": HOSTILE, "db_host": "127.0.0.1", "db_user": "ada", "db_password": HOSTILE});
-    machine.fails("postgres_database.absent", with(&as_ada, json!({"db_password": "wrong"})), "authentication failed");
+    let as_ada =
+        json!({"name": HOSTILE, "db_host": "127.0.0.1", "db_user": "ada", "db_password": HOSTILE});
+    machine.fails(
+        "postgres_database.absent",
+        with(&as_ada, json!({"db_password": "wrong"})),
+        "authentication failed",
+    );
     machine.converges("postgres_database.present", as_ada.clone());
     machine.fails(
         "postgres_database.present",
         with(&as_ada, json!({"encoding": "LATIN2"})),
         "only by a dump and a restore",
     );
-    let foreign = json!({"object_name": "shop", "object_type": "database", "privileges": ["create"]});
-    machine.fails("postgres_privileges.present", with(&as_ada, foreign), "connect as the role that grants it");
+    let foreign =
+        json!({"object_name": "shop", "object_type": "database", "privileges": ["create"]});
+    machine.fails(
+        "postgres_privileges.present",
+        with(&as_ada, foreign),
+        "connect as the role that grants it",
+    );
     machine.converges("postgres_database.absent", as_ada);
 }
 
@@ -56,12 +68,20 @@ fn postgres_privileges(machine: &Sandbox) {
         on("tablespace", "pg_default", "all"),
         on("group", "pg_monitor", ""),
     ] {
-        machine.converges("postgres_privileges.present", with(&grant, json!({"grant_option": true})));
+        machine
+            .converges("postgres_privileges.present", with(&grant, json!({"grant_option": true})));
         machine.converges("postgres_privileges.absent", grant);
     }
-    machine.converges("postgres_privileges.absent", with(&on("database", "shop", "temp"), json!({"name": "public"})));
+    machine.converges(
+        "postgres_privileges.absent",
+        with(&on("database", "shop", "temp"), json!({"name": "public"})),
+    );
     assert_eq!(psql(machine, "SELECT has_database_privilege('ada', 'shop', 'temp')"), "f");
-    machine.fails("postgres_privileges.present", on("table", "nonesuch", "all"), "is in the catalog of maintenance_db");
+    machine.fails(
+        "postgres_privileges.present",
+        on("table", "nonesuch", "all"),
+        "is in the catalog of maintenance_db",
+    );
     machine.converges("postgres_user.absent", json!({"name": HOSTILE}));
 }
 
@@ -70,14 +90,25 @@ fn postgres_objects(machine: &Sandbox) {
     let hstore = json!({"name": "hstore", "maintenance_db": "shop"});
     machine.converges("postgres_schema.present", schema.clone());
     machine.converges("postgres_extension.present", with(&hstore, json!({"ext_version": "1.7"})));
-    machine.converges("postgres_extension.present", with(&hstore, json!({"ext_version": "1.8", "schema": "tools"})));
-    machine.converges("postgres_database.present", json!({"name": "shop", "owner": "ada", "owner_recurse": true}));
-    assert_eq!(psql(machine, "SELECT DISTINCT relowner::regrole FROM pg_class WHERE relname LIKE 'orders%'"), "ada");
+    machine.converges(
+        "postgres_extension.present",
+        with(&hstore, json!({"ext_version": "1.8", "schema": "tools"})),
+    );
+    machine.converges(
+        "postgres_database.present",
+        json!({"name": "shop", "owner": "ada", "owner_recurse": true}),
+    );
+    assert_eq!(
+        psql(
+            machine,
+            "SELECT DISTINCT relowner::regrole FROM pg_class WHERE relname LIKE 'orders%'"
+        ),
+        "ada"
+    );
     machine.converges("postgres_extension.absent", hstore);
     machine.converges("postgres_schema.absent", schema);
     for (owner, cost) in [("postgres", 1.5), ("ada", 2.5)] {
-        let space =
-            json!({"name": "space", "directory": "/srv/space", "owner": owner, "options": {"seq_page_cost": cost}});
+        let space = json!({"name": "space", "directory": "/srv/space", "owner": owner, "options": {"seq_page_cost": cost}});
         machine.converges("postgres_tablespace.present", space);
     }
     machine.converges("postgres_tablespace.absent", json!({"name": "space"}));
@@ -86,10 +117,13 @@ fn postgres_objects(machine: &Sandbox) {
 #[test]
 fn mariadb_gets_users_databases_and_grants() {
     on_machine("mariadb-server", "Debian", |machine| {
-        let grant =
-            |grant: &str, database: &str| json!({"name": "a", "user": HOSTILE, "grant": grant, "database": database});
+        let grant = |grant: &str, database: &str| json!({"name": "a", "user": HOSTILE, "grant": grant, "database": database});
         machine.fails("mysql_grants.present", grant("all", "*.*"), "does not exist");
-        for login in [json!({"allow_passwordless": true}), json!({"unix_socket": true}), json!({"password": HOSTILE})] {
+        for login in [
+            json!({"allow_passwordless": true}),
+            json!({"unix_socket": true}),
+            json!({"password": HOSTILE}),
+        ] {
             machine.converges("mysql_user.present", with(&login, json!({"name": HOSTILE})));
         }
         for grant in [
@@ -107,11 +141,17 @@ fn mariadb_gets_users_databases_and_grants() {
             "mysql_grants.present",
             with(&grant("create, alter", "my_app.*"), json!({"revoke_first": true})),
         );
-        let as_user = json!({"name": "my_app", "connection_user": HOSTILE, "connection_pass": HOSTILE});
+        let as_user =
+            json!({"name": "my_app", "connection_user": HOSTILE, "connection_pass": HOSTILE});
         machine.converges("mysql_database.present", as_user.clone());
-        machine.converges("mysql_database.present", with(&as_user, json!({"character_set": "utf8"})));
+        machine
+            .converges("mysql_database.present", with(&as_user, json!({"character_set": "utf8"})));
         machine.fails("mysql_database.absent", as_user.clone(), "Access denied");
-        machine.fails("mysql_database.present", with(&as_user, json!({"name": "myxapp"})), "Access denied");
+        machine.fails(
+            "mysql_database.present",
+            with(&as_user, json!({"name": "myxapp"})),
+            "Access denied",
+        );
 
         let tls = |option| with(&grant("usage", "*.*"), json!({"ssl_option": [option]}));
         machine.fails("mysql_grants.present", tls(json!({"TLS": true})), "ssl_option takes SSL");

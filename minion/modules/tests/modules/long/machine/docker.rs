@@ -25,13 +25,16 @@ fn images(machine: &Sandbox) {
     machine.converges("docker_image.present", build(1));
     assert_eq!(watched(machine, "docker_image.present", &build(1)), json!({}));
     assert_ne!(watched(machine, "docker_image.present", &build(2)), json!({}));
-    machine.sh(
-        "docker push localhost:5000/app:1; docker save base > srv/one; docker save base localhost:5000/app > srv/two",
-    );
+    machine.sh("docker push localhost:5000/app:1; docker save base > srv/one; \
+                docker save base localhost:5000/app > srv/two");
     machine.converges("docker_image.absent", json!({"name": "localhost:5000/app:1"}));
     machine.converges("docker_image.present", app);
     machine.converges("docker_image.present", json!({"name": "copy", "load": "salt://one"}));
-    machine.fails("docker_image.present", json!({"name": "other", "load": "salt://two"}), "or save only one image");
+    machine.fails(
+        "docker_image.present",
+        json!({"name": "other", "load": "salt://two"}),
+        "or save only one image",
+    );
     machine.sh("docker rmi localhost:5000/app:1");
 }
 
@@ -59,13 +62,23 @@ fn containers(machine: &Sandbox) {
     let linked = json!({"name": "linked", "image": "base", "links": "web:www", "read_only": true});
     machine.converges(running, linked.clone());
     let changes = machine.converges(running, with(&linked, json!({"read_only": null})));
-    assert_eq!(changes["container"], json!({"HostConfig": {"ReadonlyRootfs": {"old": true, "new": null}}}));
-    machine.fails(running, with(&linked, json!({"command": "nonesuch"})), "executable file not found");
+    assert_eq!(
+        changes["container"],
+        json!({"HostConfig": {"ReadonlyRootfs": {"old": true, "new": null}}})
+    );
+    machine.fails(
+        running,
+        with(&linked, json!({"command": "nonesuch"})),
+        "executable file not found",
+    );
 
     watched(machine, running, &with(&web, json!({"watch_action": "SIGHUP"})));
     machine.sh("until docker logs web | grep reloaded; do sleep 0.1; done");
     assert!(watched(machine, running, &web)["container_id"]["removed"].is_array());
-    machine.holds("docker_container.absent", json!({"name": &machine.sh("docker ps -q")[..2], "force": true}));
+    machine.holds(
+        "docker_container.absent",
+        json!({"name": &machine.sh("docker ps -q")[..2], "force": true}),
+    );
 }
 
 fn networks(machine: &Sandbox) {
@@ -75,7 +88,11 @@ fn networks(machine: &Sandbox) {
     machine.converges("docker_container.running", db.clone());
     machine.converges("docker_network.present", with(&back, json!({"containers": ["web"]})));
     machine.converges("docker_network.present", with(&back, json!({"internal": true})));
-    machine.fails("docker_network.present", with(&back, json!({"subnet": "nonsense"})), "Docker answers");
+    machine.fails(
+        "docker_network.present",
+        with(&back, json!({"subnet": "nonsense"})),
+        "Docker answers",
+    );
     machine.holds("docker_container.running", db);
     machine.converges("docker_network.absent", json!({"name": "back"}));
     machine.fails("docker_network.absent", json!({"name": "bridge"}), "is the daemon's own");

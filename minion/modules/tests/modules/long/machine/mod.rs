@@ -1,4 +1,5 @@
-//! The real programs, on the throwaway Debian of `jepsen/salt/machine`. Each test boots one and runs itself again inside.
+//! The real programs, on the throwaway Debian of `jepsen/salt/machine`. Each test boots one and
+//! runs itself again inside.
 
 mod databases;
 mod docker;
@@ -14,17 +15,23 @@ use std::path::Path;
 use std::process::Command;
 
 /// All that the tests install: fetching waits for every running machine, so it is done once.
-const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg libarchive-tools openrc python3-venv \
-                        virtualenv openssh-server gnupg iptables supervisor apache2-utils ruby debconf-utils postgresql \
-                        mariadb-server docker.io docker-registry busybox-static curl";
+const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg libarchive-tools \
+                        openrc python3-venv virtualenv openssh-server gnupg iptables supervisor \
+                        apache2-utils ruby debconf-utils postgresql mariadb-server docker.io \
+                        docker-registry busybox-static curl";
 
 /// What stands before and behind a transcript in the output of a machine.
 const CUT: &str = "\n----- transcript -----\n";
 
-/// Runs a program of `jepsen/salt`, and returns what it said. `ops/test` leaves these tests out where no machine boots.
+/// Runs a program of `jepsen/salt`, and returns what it said. `ops/test` leaves these tests out
+/// where no machine boots.
 fn run(program: &str, arguments: &[String]) -> String {
-    let output = Command::new(format!("{REPOSITORY}/jepsen/salt/{program}")).args(arguments).output().expect("started");
-    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    let output = Command::new(format!("{REPOSITORY}/jepsen/salt/{program}"))
+        .args(arguments)
+        .output()
+        .expect("started");
+    let [stdout, stderr] =
+        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     assert!(output.status.success(), "{stdout:.3000}\n{stderr}");
     stdout + &stderr
 }
@@ -38,12 +45,18 @@ fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
     }
     let program = std::env::current_exe().expect("this program");
     let thread = std::thread::current();
-    let mut arguments: Vec<String> = PACKAGES.split(' ').map(|package| format!("-p{package}")).collect();
+    let mut arguments: Vec<String> =
+        PACKAGES.split(' ').map(|package| format!("-p{package}")).collect();
     arguments.extend([format!("-m{REPOSITORY}"), format!("-m{}:/opt/test", program.display())]);
-    arguments.extend(["-x.", "/opt/test", "--nocapture", "--exact", thread.name().expect("the test")].map(Into::into));
+    arguments.extend(
+        ["-x.", "/opt/test", "--nocapture", "--exact", thread.name().expect("the test")]
+            .map(Into::into),
+    );
     let said = run("machine", &arguments);
     assert!(said.contains(" 1 passed"), "{said}");
-    if let Some(transcript) = said.split(CUT).nth(1).filter(|_| std::env::var_os("SALTERN_RECORD").is_some()) {
+    if let Some(transcript) =
+        said.split(CUT).nth(1).filter(|_| std::env::var_os("SALTERN_RECORD").is_some())
+    {
         std::fs::write(format!("{HERE}/recorded/{subject}.txt"), transcript).expect("written");
     }
 }
@@ -60,14 +73,18 @@ fn provider(name: &str, os_family: &str, more: impl FnOnce(&Sandbox)) {
 #[track_caller]
 fn watched(machine: &Sandbox, state: &str, arguments: &serde_json::Value) -> serde_json::Value {
     let arguments = arguments.as_object().expect("a mapping");
-    let report = find_state(state).expect("a state").run_watch(&machine.host, arguments, false).expect("it reacts");
+    let report = find_state(state)
+        .expect("a state")
+        .run_watch(&machine.host, arguments, false)
+        .expect("it reacts");
     assert_eq!(report.result, Some(true), "{report:?}");
     report.changes
 }
 
 fn package_files_are_installed_and_verified(machine: &Sandbox, suffix: &str) {
     machine.sh(&format!("cp /srv/repo/alpha-1.0.{suffix} srv/package"));
-    let file = json!({"name": "file", "sources": [{"alpha": "salt://package"}], "pkg_verify": true});
+    let file =
+        json!({"name": "file", "sources": [{"alpha": "salt://package"}], "pkg_verify": true});
     assert_eq!(machine.converges("pkg.installed", file.clone())["alpha"]["new"], "1.0-1");
     machine.sh("rm /opt/alpha");
     machine.converges("pkg.installed", file);
@@ -85,7 +102,11 @@ fn versions_are_ordered_as_by(machine: &Sandbox, oracle: &str) {
     };
     for (a, b) in (0..200).map(|seed| (version(seed), version(seed + 1))) {
         let expected = machine.sh(&format!("a={a} b={b}; {oracle}"));
-        assert_eq!(machine.call(&format!("pkg.version_cmp {a} {b}")).to_string(), expected.trim(), "{a} {b}");
+        assert_eq!(
+            machine.call(&format!("pkg.version_cmp {a} {b}")).to_string(),
+            expected.trim(),
+            "{a} {b}"
+        );
     }
 }
 
@@ -96,17 +117,39 @@ fn apt_installs_holds_and_purges() {
         machine.sh("test ! -e /etc/beta.conf");
         package_files_are_installed_and_verified(machine, "deb");
         let misnamed = json!({"name": "file", "sources": [{"gamma": "salt://package"}]});
-        machine.fails("pkg.installed", misnamed, "The following packages failed to install/update: gamma");
+        machine.fails(
+            "pkg.installed",
+            misnamed,
+            "The following packages failed to install/update: gamma",
+        );
         machine.converges("pkg.installed", json!({"name": "alpha", "hold": true}));
-        machine.fails("pkg.installed", json!({"name": "alpha", "version": "latest"}), "Held packages");
-        machine.converges("pkg.installed", json!({"name": "alpha", "version": "latest", "update_holds": true}));
+        machine.fails(
+            "pkg.installed",
+            json!({"name": "alpha", "version": "latest"}),
+            "Held packages",
+        );
+        machine.converges(
+            "pkg.installed",
+            json!({"name": "alpha", "version": "latest", "update_holds": true}),
+        );
         assert_eq!(machine.call("pkg.unhold alpha")["alpha"]["changes"]["old"], "hold");
-        machine.holds("pkg.installed", json!({"name": "beta,letter", "hold": true, "only_upgrade": true}));
-        machine.fails("pkg.installed", json!({"name": "letter"}), "letter (it is virtual: name its provider");
+        machine.holds(
+            "pkg.installed",
+            json!({"name": "beta,letter", "hold": true, "only_upgrade": true}),
+        );
+        machine.fails(
+            "pkg.installed",
+            json!({"name": "letter"}),
+            "letter (it is virtual: name its provider",
+        );
         machine.call("pkg.install letter");
         machine.call("pkg.install beta");
-        assert_eq!(machine.run("pkg.removed", &json!({"name": "alpha"}), true).changes["beta"]["new"], "removed");
-        let oracle = "is() { dpkg --compare-versions $a $1 $b && echo $2; }; is lt -1 || is gt 1 || echo 0";
+        assert_eq!(
+            machine.run("pkg.removed", &json!({"name": "alpha"}), true).changes["beta"]["new"],
+            "removed"
+        );
+        let oracle =
+            "is() { dpkg --compare-versions $a $1 $b && echo $2; }; is lt -1 || is gt 1 || echo 0";
         versions_are_ordered_as_by(machine, oracle);
     });
 }
@@ -117,12 +160,20 @@ fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
         let (beta, both) = (json!({"name": "beta"}), json!({"name": "alpha,beta"}));
         let lock = std::fs::File::create("/var/lib/dpkg/lock-frontend").expect("the lock");
         rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::LockExclusive).expect("locked");
-        machine.fails("pkg.installed", with(&beta, json!({"lock_timeout": 1})), "The package manager is still locked");
+        machine.fails(
+            "pkg.installed",
+            with(&beta, json!({"lock_timeout": 1})),
+            "The package manager is still locked",
+        );
         drop(lock);
         for (fault, says, remedy) in [
             ("touch /tmp/kill-postinst", "dpkg exited unexpectedly", "true"),
             ("touch /tmp/kill-preinst", "dpkg exited unexpectedly", "true"),
-            ("mount -t tmpfs -o size=4k none /opt; echo > /opt/full", "No space left on device", "umount /opt"),
+            (
+                "mount -t tmpfs -o size=4k none /opt; echo > /opt/full",
+                "No space left on device",
+                "umount /opt",
+            ),
         ] {
             for next in [&beta, &json!({"name": "alpha"})] {
                 machine.sh(fault);
@@ -141,12 +192,16 @@ fn apt_trusts_a_repository_by_its_key() {
     on_machine("signed", "Debian", |machine| {
         let unsigned = json!({"name": "deb file:/srv/repo ./"});
         machine.fails("pkgrepo.managed", unsigned.clone(), "NO_PUBKEY");
-        for more in
-            [json!({"signedby": "/etc/apt/keyrings/a.gpg", "file": "/etc/apt/sources.list.d/a.sources"}), json!({})]
-        {
+        for more in [
+            json!({"signedby": "/etc/apt/keyrings/a.gpg", "file": "/etc/apt/sources.list.d/a.sources"}),
+            json!({}),
+        ] {
             machine.converges("pkgrepo.absent", unsigned.clone());
             machine.sh("rm -r /var/lib/apt/lists/*");
-            machine.converges("pkgrepo.managed", with(&with(&unsigned, more), json!({"key_url": "/srv/repo/key.asc"})));
+            machine.converges(
+                "pkgrepo.managed",
+                with(&with(&unsigned, more), json!({"key_url": "/srv/repo/key.asc"})),
+            );
             assert_eq!(machine.call("pkg.latest_version alpha"), "2.0-1");
         }
     });
@@ -157,7 +212,10 @@ fn dnf_installs_from_a_managed_repository() {
     provider("dnf", "RedHat", |machine| {
         package_files_are_installed_and_verified(machine, "rpm");
         machine.converges("pkgrepo.absent", json!({"name": "example"}));
-        machine.converges("pkgrepo.managed", json!({"name": "own", "baseurl": "file:///srv/repo", "gpgcheck": 0}));
+        machine.converges(
+            "pkgrepo.managed",
+            json!({"name": "own", "baseurl": "file:///srv/repo", "gpgcheck": 0}),
+        );
         machine.converges("pkg.installed", json!({"name": "beta", "fromrepo": "own"}));
         machine.call_fails("pkg.hold beta", "Only apt can hold packages");
         versions_are_ordered_as_by(machine, r#"rpm --eval "%{lua:print(rpm.vercmp('$a', '$b'))}""#);
@@ -166,7 +224,9 @@ fn dnf_installs_from_a_managed_repository() {
 
 #[test]
 fn pacman_installs() {
-    provider("pacman", "Arch", |machine| package_files_are_installed_and_verified(machine, "pkg.tar.gz"));
+    provider("pacman", "Arch", |machine| {
+        package_files_are_installed_and_verified(machine, "pkg.tar.gz")
+    });
 }
 
 #[test]
@@ -184,16 +244,28 @@ fn systemd_restarts_reloads_and_masks() {
         let watch = |reload: bool, test| {
             let state = find_state("service.running").expect("a state");
             let arguments = json!({"name": "demo", "reload": reload});
-            state.run_watch(&machine.host, arguments.as_object().expect("a mapping"), test).expect("it reacts").comment
+            state
+                .run_watch(&machine.host, arguments.as_object().expect("a mapping"), test)
+                .expect("it reacts")
+                .comment
         };
         assert_eq!(watch(true, false), "Service started");
         let first = pid();
         machine.sh("rm /tmp/reloaded");
-        assert_eq!([watch(false, true), watch(true, false)], ["Service is set to be restarted", "Service reloaded"]);
+        assert_eq!(
+            [watch(false, true), watch(true, false)],
+            ["Service is set to be restarted", "Service reloaded"]
+        );
         assert_eq!(pid(), first);
-        machine.sh("rm /tmp/reloaded; sed -i 's/sleep 1000/sleep 2000/' /etc/systemd/system/demo.service");
+        machine.sh("rm /tmp/reloaded; sed -i 's/sleep 1000/sleep 2000/' \
+                 /etc/systemd/system/demo.service");
         assert_eq!(watch(false, false), "Service restarted");
-        assert!(pid() != first && machine.call("service.show demo")["ExecStart"].to_string().contains("sleep 2000"));
+        assert!(
+            pid() != first
+                && machine.call("service.show demo")["ExecStart"]
+                    .to_string()
+                    .contains("sleep 2000")
+        );
         assert_eq!(machine.call("service.status dem*"), json!({"demo": true}));
 
         machine.converges("service.masked", json!({"name": "cron"}));
@@ -206,10 +278,18 @@ fn systemd_restarts_reloads_and_masks() {
         machine.converges("service.unmasked", json!({"name": "cron", "runtime": true}));
         machine.holds("service.running", json!({"name": "dbus", "enable": true}));
         machine.sh("sed -i s/false/true/ /etc/systemd/system/broken.service");
-        machine.fails("service.running", json!({"name": "broken"}), "failed to start: its log says why");
+        machine.fails(
+            "service.running",
+            json!({"name": "broken"}),
+            "failed to start: its log says why",
+        );
 
         machine.sh("echo '#!/bin/sh' > /etc/init.d/script; chmod +x /etc/init.d/script");
-        machine.fails("service.running", json!({"name": "script"}), "systemd reads a new init script with");
+        machine.fails(
+            "service.running",
+            json!({"name": "script"}),
+            "systemd reads a new init script with",
+        );
         machine.call("service.systemctl_reload");
         machine.converges("service.running", json!({"name": "script"}));
 
@@ -219,7 +299,10 @@ fn systemd_restarts_reloads_and_masks() {
         assert!(machine.call("ps.pgrep systemd-journald").is_array());
         machine.call("system.reboot 30");
         machine.sh("grep MODE=reboot /run/systemd/shutdown/scheduled; shutdown -c");
-        answers(machine, json!({"system.set_computer_name web2": true, "system.get_computer_name": "web2"}));
+        answers(
+            machine,
+            json!({"system.set_computer_name web2": true, "system.get_computer_name": "web2"}),
+        );
         assert_eq!(machine.call("ps.pkill cron root")["killed"].as_array().map(Vec::len), Some(1));
         machine.sh("truncate -s 1M disk; mkswap -q -L 'a b' disk");
         assert_eq!(machine.call("disk.blkid @/disk")[machine.real("/disk")]["LABEL"], "a b");
@@ -250,31 +333,58 @@ fn accounts_are_added_changed_and_removed() {
             "user.present",
             ada(json!({"groups": ["crew"], "password": "one", "hash_password": true, "date": 9})),
         );
-        machine.converges("user.present", ada(json!({"password": "two", "hash_password": true, "date": 9})));
+        machine.converges(
+            "user.present",
+            ada(json!({"password": "two", "hash_password": true, "date": 9})),
+        );
         machine.sh(r#"perl -e '$hash = (getpwnam "ada")[1]; exit(crypt("two", $hash) ne $hash)'"#);
         machine.sh("echo ada:three | chpasswd --crypt-method SHA256");
         machine.holds("user.present", ada(json!({"password": "three", "hash_password": true})));
-        for more in [json!({"password_lock": true}), json!({"password_lock": false}), json!({"empty_password": true})] {
+        for more in [
+            json!({"password_lock": true}),
+            json!({"password_lock": false}),
+            json!({"empty_password": true}),
+        ] {
             machine.converges("user.present", ada(more));
         }
-        machine.converges("user.present", ada(json!({"home": "/srv/a/ada", "password_lock": true, "inactdays": 3})));
-        machine.fails("user.present", ada(json!({"password_lock": false})), "These values could not be changed");
+        machine.converges(
+            "user.present",
+            ada(json!({"home": "/srv/a/ada", "password_lock": true, "inactdays": 3})),
+        );
+        machine.fails(
+            "user.present",
+            ada(json!({"password_lock": false})),
+            "These values could not be changed",
+        );
 
         let known = json!({"name": "localhost", "user": "ada"});
-        let fingerprint = machine.sh("ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub | cut -d' ' -f2");
-        machine.fails("ssh_known_hosts.present", with(&known, json!({"fingerprint": "00:11"})), "shows no such key");
-        machine.converges("ssh_known_hosts.present", with(&known, json!({"fingerprint": fingerprint.trim()})));
-        assert_eq!(machine.sh("runuser -u ada -- ssh-keygen -F localhost | grep -c '^|1|'").trim(), "1");
+        let fingerprint =
+            machine.sh("ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub | cut -d' ' -f2");
+        machine.fails(
+            "ssh_known_hosts.present",
+            with(&known, json!({"fingerprint": "00:11"})),
+            "shows no such key",
+        );
+        machine.converges(
+            "ssh_known_hosts.present",
+            with(&known, json!({"fingerprint": fingerprint.trim()})),
+        );
+        assert_eq!(
+            machine.sh("runuser -u ada -- ssh-keygen -F localhost | grep -c '^|1|'").trim(),
+            "1"
+        );
         machine.sh("ln -sf /etc/shadow ~ada/.ssh/known_hosts");
         machine.fails("ssh_known_hosts.present", known, "Permission denied");
 
         machine.converges("group.present", json!({"name": "crew", "members": []}));
         machine.converges("user.absent", ada(json!({"purge": true})));
         machine.converges("group.absent", json!({"name": "crew"}));
-        let by_hand = "group.add band 3000; group.chgid band 3001; user.add bob groups=audio,video fullname=B; \
-            user.chuid bob 3002; user.chgid bob band; user.chshell bob /bin/bash; user.chhome bob /srv/bob True; \
-            user.chgroups bob tape True; group.deluser audio bob; group.adduser fax bob; group.members video games; \
-            user.chworkphone bob 12; user.rename bob rob; group.delete bob";
+        let by_hand = "group.add band 3000; group.chgid band 3001; \
+                       user.add bob groups=audio,video fullname=B; user.chuid bob 3002; \
+                       user.chgid bob band; user.chshell bob /bin/bash; \
+                       user.chhome bob /srv/bob True; user.chgroups bob tape True; \
+                       group.deluser audio bob; group.adduser fax bob; group.members video games; \
+                       user.chworkphone bob 12; user.rename bob rob; group.delete bob";
         by_hand.split("; ").for_each(|line| assert_eq!(machine.call(line), true, "{line}"));
         let found = machine.sh("cd /srv/bob; getent passwd rob; id -Gn rob");
         assert_eq!(found.trim(), "rob:x:3002:3001:B,,12:/srv/bob:/bin/bash\nband fax tape");
@@ -289,14 +399,27 @@ fn accounts_are_added_changed_and_removed() {
 #[test]
 fn pip_fills_the_environment_of_a_user() {
     on_machine("pip", "Debian", |machine| {
-        machine.sh("mkdir srv/app; echo '-r ../base.txt' > srv/app/all.txt; echo 'alpha<2' > srv/base.txt");
+        machine.sh("mkdir srv/app; echo '-r ../base.txt' > srv/app/all.txt; \
+                 echo 'alpha<2' > srv/base.txt");
         let common = json!({"user": "games", "bin_env": "/tmp/env", "no_index": true, "find_links": "/srv/repo"});
-        let environment = with(&common, json!({"name": "/tmp/env", "requirements": "salt://app/all.txt"}));
-        assert_eq!(machine.converges("virtualenv.managed", environment)["packages"]["new"], json!(["alpha==1.0"]));
-        let changes = machine.converges("pip.installed", with(&common, json!({"name": "Alpha >=1.5, <3,beta"})));
+        let environment =
+            with(&common, json!({"name": "/tmp/env", "requirements": "salt://app/all.txt"}));
+        assert_eq!(
+            machine.converges("virtualenv.managed", environment)["packages"]["new"],
+            json!(["alpha==1.0"])
+        );
+        let changes = machine
+            .converges("pip.installed", with(&common, json!({"name": "Alpha >=1.5, <3,beta"})));
         assert_eq!(changes, json!({"alpha==2.0": "Installed", "beta==1.0": "Installed"}));
-        machine.fails("pip.installed", with(&common, json!({"name": "gamma"})), "No matching distribution");
-        machine.converges("pip.removed", json!({"name": "beta", "bin_env": "/tmp/env", "user": "games"}));
+        machine.fails(
+            "pip.installed",
+            with(&common, json!({"name": "gamma"})),
+            "No matching distribution",
+        );
+        machine.converges(
+            "pip.removed",
+            json!({"name": "beta", "bin_env": "/tmp/env", "user": "games"}),
+        );
 
         machine.sh(r#"cd /tmp/env/lib/*/site-packages; echo 'import os; os.system("id -un > /tmp/who")' > trap.pth"#);
         assert_eq!(machine.call("pip.list al /tmp/env user=root"), json!({"alpha": "2.0"}));
@@ -306,12 +429,14 @@ fn pip_fills_the_environment_of_a_user() {
         machine.call_fails("pip.list bin_env=../tmp/pip", "bin_env has to be an absolute path");
 
         machine.converges("virtualenv.managed", json!({"name": "/srv/env", "venv_bin": "venv"}));
-        machine.call("pip.install alpha bin_env=/srv/env/bin/pip no_index=True find_links=/srv/repo");
+        machine
+            .call("pip.install alpha bin_env=/srv/env/bin/pip no_index=True find_links=/srv/repo");
         assert_eq!(machine.call("pip.freeze /srv/env")[0], "alpha==2.0");
     });
 }
 
-/// Our own trees; the public ones too, which takes much longer, if `SALTERN_FORMULAS` names their directory.
+/// Our own trees; the public ones too, which takes much longer, if `SALTERN_FORMULAS` names their
+/// directory.
 #[test]
 fn stock_salt_and_saltern_leave_equal_machines() {
     let minion = std::env::current_exe().expect("this program").with_file_name("../saltern-minion");

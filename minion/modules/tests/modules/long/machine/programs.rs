@@ -1,4 +1,5 @@
-//! iptables, mount, update-alternatives, debconf, gem, htpasswd and supervisord, on the throwaway machine.
+//! iptables, mount, update-alternatives, debconf, gem, htpasswd and supervisord, on the throwaway
+//! machine.
 
 use super::{on_machine, watched};
 use crate::files::sandbox::{Sandbox, with};
@@ -23,24 +24,29 @@ fn the_firewall_mounts_and_small_programs_converge() {
 }
 
 fn firewall(machine: &Sandbox) {
-    let jump =
-        json!({"name": "a", "chain": "INPUT", "jump": "web", "proto": "tcp", "dports": ["!80", 443], "save": true});
+    let jump = json!({"name": "a", "chain": "INPUT", "jump": "web", "proto": "tcp", "dports": ["!80", 443], "save": true});
     machine.fails("iptables.append", jump.clone(), "does not exist");
     machine.converges("iptables.chain_present", json!({"name": "web"}));
     machine.converges("iptables.append", jump.clone());
     // As after a run that was killed before it had saved.
     machine.sh("rm /etc/iptables/rules.v4");
-    assert_eq!(machine.converges("iptables.append", jump.clone()), json!({"a": ["save to /etc/iptables/rules.v4"]}));
+    assert_eq!(
+        machine.converges("iptables.append", jump.clone()),
+        json!({"a": ["save to /etc/iptables/rules.v4"]})
+    );
     machine.sh("grep -F -e '-m multiport ! --dports 80,443 -j web' /etc/iptables/rules.v4");
-    let rules = ["DROP", "RETURN"].map(|jump| json!({"name": jump, "chain": "web", "position": 1, "jump": jump}));
+    let rules = ["DROP", "RETURN"]
+        .map(|jump| json!({"name": jump, "chain": "web", "position": 1, "jump": jump}));
     machine.converges("iptables.insert", json!({"name": "both", "rules": rules}));
     assert_eq!(machine.sh("iptables -S web"), "-N web\n-A web -j RETURN\n-A web -j DROP");
     machine.fails("iptables.delete", with(&jump, json!({"nonesuch": 1})), "unknown option");
     machine.converges("iptables.delete", jump);
     machine.converges("iptables.flush", json!({"name": "all"}));
     machine.converges("iptables.chain_absent", json!({"name": "web"}));
-    machine
-        .converges("iptables.set_policy", json!({"name": "a", "family": "ipv6", "chain": "FORWARD", "policy": "DROP"}));
+    machine.converges(
+        "iptables.set_policy",
+        json!({"name": "a", "family": "ipv6", "chain": "FORWARD", "policy": "DROP"}),
+    );
 }
 
 fn mounts(machine: &Sandbox) {
@@ -53,9 +59,16 @@ fn mounts(machine: &Sandbox) {
         assert_eq!(machine.sh("findmnt '/mnt/a b'").contains("noexec"), opts.contains("noexec"));
     }
     watched(machine, "mount.mounted", &fast);
-    machine.fails("mount.mounted", with(&fast, json!({"device": "LABEL=nonesuch"})), "keeps what it has");
+    machine.fails(
+        "mount.mounted",
+        with(&fast, json!({"device": "LABEL=nonesuch"})),
+        "keeps what it has",
+    );
     for dir in ["/usr", "/etc"] {
-        machine.converges("mount.mounted", with(&fast, json!({"device": dir, "fstype": "none", "opts": "bind,ro"})));
+        machine.converges(
+            "mount.mounted",
+            with(&fast, json!({"device": dir, "fstype": "none", "opts": "bind,ro"})),
+        );
     }
     let gone = json!({"name": "/mnt/a b", "persist": true});
     let open = std::fs::File::open("/mnt/a b/passwd").expect("bound");
@@ -68,7 +81,10 @@ fn mounts(machine: &Sandbox) {
 fn alternatives(machine: &Sandbox) {
     let cat = json!({"name": "letter", "path": "/usr/bin/cat"});
     machine.fails("alternatives.auto", json!({"name": "letter"}), "doesn't exist");
-    machine.converges("alternatives.install", with(&cat, json!({"link": "/opt/letter", "priority": 1})));
+    machine.converges(
+        "alternatives.install",
+        with(&cat, json!({"link": "/opt/letter", "priority": 1})),
+    );
     machine.call("alternatives.install letter /opt/letter /usr/bin/tac 2");
     machine.converges("alternatives.set", cat.clone());
     machine.converges("alternatives.auto", json!({"name": "letter"}));
@@ -102,11 +118,16 @@ fn gems_answers_and_passwords(machine: &Sandbox) {
     machine.converges("gem.installed", json!({"name": "alpha", "version": 2.0}));
     machine.converges("gem.removed", json!({"name": "alpha"}));
     let data = json!({"a/word": {"type": "password", "value": "a #b"}, "a/empty": {"type": "string", "value": ""}});
-    assert_eq!(machine.converges("debconf.set", json!({"name": "a", "data": data}))["a/word"], "(password hidden)");
+    assert_eq!(
+        machine.converges("debconf.set", json!({"name": "a", "data": data}))["a/word"],
+        "(password hidden)"
+    );
     let user = json!({"name": "ada", "htpasswd_file": "/etc/htpasswd"});
-    machine.converges("webutil.user_exists", with(&user, json!({"password": "one", "options": "B"})));
+    machine
+        .converges("webutil.user_exists", with(&user, json!({"password": "one", "options": "B"})));
     machine.holds("webutil.user_exists", with(&user, json!({"password": "two"})));
-    machine.converges("webutil.user_exists", with(&user, json!({"password": "two", "update": true})));
+    machine
+        .converges("webutil.user_exists", with(&user, json!({"password": "two", "update": true})));
     machine.sh("htpasswd -vb /etc/htpasswd ada two");
     machine.converges("webutil.user_absent", user);
 }
